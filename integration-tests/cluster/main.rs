@@ -15,6 +15,7 @@ mod links;
 mod machines;
 mod maintenance;
 mod members;
+mod metadata;
 mod net;
 mod overview;
 mod roster;

@@ -23,6 +23,12 @@ impl MethodId {
         method: 40,
     };
 
+    /// basic.ack.
+    pub(crate) const BASIC_ACK: Self = Self {
+        class: 60,
+        method: 80,
+    };
+
     /// channel.close, which may come at any moment.
     pub(crate) const CHANNEL_CLOSE: Self = Self {
         class: 20,

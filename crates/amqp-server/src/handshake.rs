@@ -217,6 +217,7 @@ impl AwaitStartOk {
         let traits = ClientTraits::of(&client_properties);
         let mechanism = start_ok.mechanism.as_str();
         let response = start_ok.response.as_bytes();
+        context.broker.caught_up().await;
         // Challenges (connection.secure) would be a state of their own here; no mechanism on
         // offer sends one.
         let user = login::login(context, mechanism, response, endpoint, &traits)?;

@@ -114,6 +114,7 @@ impl Serving {
         self.paused = false;
         self.called = false;
         self.channels.begin_turn();
+        let mut is_catching_up = self.session.is_catching_up();
         let mut at = 0;
         loop {
             if self.publishes > 0 && self.session.pause().is_some() {
@@ -129,6 +130,11 @@ impl Serving {
                 }
             };
             at += used;
+            if is_catching_up && depends_on_metadata(&frame) {
+                self.end_turn();
+                Box::pin(self.session.caught_up()).await;
+                is_catching_up = false;
+            }
             let handled = match self.accept(frame, &bytes[at..]) {
                 Ok(Accepted::Done { taken }) => {
                     at += taken;
@@ -478,6 +484,14 @@ impl Drop for Serving {
     fn drop(&mut self) {
         self.session.announce(self.announced_bytes, 0);
     }
+}
+
+/// Whether what becomes of a frame may depend on what is declared and permitted. Acks, and what opens and closes,
+/// never wait for that.
+fn depends_on_metadata(frame: &Frame<'_>) -> bool {
+    let id = MethodId::of(frame.payload);
+    let is_free = id == MethodId::BASIC_ACK || id.class == MethodId::CHANNEL_CLOSE.class;
+    frame.channel != 0 && !(frame.kind == FrameKind::Method && is_free)
 }
 
 /// Whether the payload is a method that a channel under close still hears: close, close-ok, and

@@ -11,7 +11,7 @@ use std::time::Duration;
 use broker_core::Refusal;
 use broker_core::metadata::{Metadata, MetadataChange, Outcome};
 use bytes::Bytes;
-use cluster::{Abandoned, CommittedEntry, NodeId, Staging, StateMachine};
+use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -371,9 +371,7 @@ impl StateMachine for MetadataMachine {
                     let _ = answer.send((entry.index, outcome));
                 }
             });
-        for asker in askers(&entry.payload) {
-            node.tell_applied(NodeId(asker), entry.index);
-        }
+        node.tell_applied(askers(&entry.payload), &entry);
         Bytes::new()
     }
 

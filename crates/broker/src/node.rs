@@ -161,7 +161,7 @@ impl Node {
             .collect()
     }
 
-    /// The one door for change. Other nodes know of it, too, as far as they can be reached.
+    /// The one door for change. When it is answered, no node of a majority serves without it.
     pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
         let Ok((index, outcome)) = self.metadata.propose(change).await else {
             return Err(self.failure.refusal());

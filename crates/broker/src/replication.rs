@@ -14,6 +14,7 @@ pub(crate) mod enquiry;
 mod figures;
 mod inward;
 mod known;
+mod leases;
 pub(crate) mod members;
 mod roll_call;
 pub(crate) mod roster;
@@ -123,6 +124,7 @@ pub(crate) struct Replication {
     settled: settled::Settled,
     told: sizes::Told,
     known: known::Known,
+    leases: leases::Leases,
     up_to_date: up_to_date::UpToDate,
     alarms_told: alarms::AlarmsTold,
     /// Other nodes that want to lead nothing.
@@ -177,6 +179,7 @@ impl Replication {
             settled: settled::Settled::default(),
             told: sizes::Told::default(),
             known: known::Known::default(),
+            leases: leases::Leases::default(),
             up_to_date: up_to_date::UpToDate::default(),
             alarms_told: alarms::AlarmsTold::default(),
             drained: Mutex::default(),

@@ -331,6 +331,17 @@ impl Session {
         self.shared.signals.next().await
     }
 
+    /// Whether calls that were read by now must wait for [`Session::caught_up`]: the node may have missed changes of
+    /// its cluster.
+    pub fn is_catching_up(&self) -> bool {
+        self.node.is_catching_up()
+    }
+
+    /// See [`Broker::caught_up`](crate::Broker::caught_up).
+    pub async fn caught_up(&self) {
+        self.node.caught_up().await;
+    }
+
     /// Whether the socket of a publisher must not be read now.
     pub fn must_wait(&self) -> bool {
         self.node.pressure.is_high()

@@ -7,6 +7,7 @@ mod adapter;
 mod alone;
 mod control;
 mod election;
+mod followers;
 mod forwarding;
 mod group;
 mod hand_over;

@@ -182,6 +182,7 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
     let Some(header) = parts.headers.get(header::AUTHORIZATION) else {
         return Err(ApiError::NoCredentials);
     };
+    api.broker().caught_up().await;
     match header.to_str().ok().and_then(basic_credentials) {
         Some((user, password)) => check_login(api, &user, &password, peer(parts)).await,
         None => {

@@ -96,6 +96,8 @@ impl Channel {
         )?;
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
+        // Asked before the route is: the node may catch up in between.
+        let is_cut_off = self.node.is_cut_off();
         let door = Door::of(publish.exchange);
         let is_reply = publish.exchange.is_empty()
             && ReplyName::of(publish.routing_key) == Some(ReplyName::Requester);
@@ -132,6 +134,7 @@ impl Channel {
             persistent: scan.delivery_mode == Some(2),
             priority: scan.priority,
             expiration,
+            is_unsure: is_cut_off && !names_its_queue(publish, &route),
             route,
             histories: self.routes.take_histories(),
             properties: wants_replies.then(|| self.with_reply_name(properties)),
@@ -185,6 +188,9 @@ impl Channel {
             has_bcc: prepared.has_bcc,
             keys_replaced: false,
         };
+        if prepared.is_unsure && self.mode != ChannelMode::Plain {
+            return self.refuse_unsure(receipt);
+        }
         self.remember(&message, &prepared.histories);
         if matches!(prepared.past_queues, Some(PastQueues::Reply)) {
             // It waits for nothing and nobody is told when its requester has gone.
@@ -217,9 +223,6 @@ impl Channel {
             self.node.flow.note_alarm(&self.holder.session);
         }
         let verdicts = route.verdicts();
-        if verdicts == 0 && !taken && !self.node.is_up_to_date() {
-            return self.refuse_unsure(receipt);
-        }
         let number =
             (self.mode == ChannelMode::Confirm).then(|| self.holder.number_publish(verdicts));
         if verdicts == 0 {
@@ -239,11 +242,11 @@ impl Channel {
         self.end_full_turn();
     }
 
-    /// No queue takes the message as far as this node knows, which may have missed the news of one: its publisher
-    /// must not hear that all is well.
+    /// The message may be for a queue that this node has not heard of: its publisher must not hear that all is well.
     #[cold]
     fn refuse_unsure(&mut self, receipt: Option<&Arc<CommitReceipt>>) {
         let holder = &self.holder;
+        holder.traffic.publish.add(1);
         let number = (self.mode == ChannelMode::Confirm).then(|| holder.number_publish(1));
         self.confirms_due |= number.is_some();
         self.tell_rejected(Origin::publish(holder, number, receipt));
@@ -390,6 +393,15 @@ impl Channel {
     }
 }
 
+/// Whether a publish is for one queue by name, and has found it: no declaration or binding can add another.
+fn names_its_queue(publish: &Publish<'_>, route: &Route) -> bool {
+    let properties = Properties::trusted(publish.properties);
+    let has_copies = ["CC", "BCC"]
+        .iter()
+        .any(|name| properties.header(name).is_some());
+    publish.exchange.is_empty() && !route.is_empty() && !has_copies
+}
+
 /// A publish that passed its checks.
 #[derive(Default)]
 pub(super) struct Prepared {
@@ -403,6 +415,8 @@ pub(super) struct Prepared {
     properties: Option<Vec<u8>>,
     /// Whether there are blind copies, which no consumer may see.
     has_bcc: bool,
+    /// Whether changes that the node has missed might route it otherwise.
+    is_unsure: bool,
     /// A message that goes past all queues.
     past_queues: Option<PastQueues>,
 }

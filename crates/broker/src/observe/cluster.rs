@@ -73,6 +73,17 @@ impl Broker {
         Some(self.node().replication.as_ref()?.me().0)
     }
 
+    /// Returns when the node knows every change that was answered anywhere by now, or is cut off: at once as a rule,
+    /// else within seconds. For edges, before they judge a login.
+    pub async fn caught_up(&self) {
+        self.node().caught_up().await;
+    }
+
+    /// Whether the node may have missed changes of its cluster, and has given up waiting for them.
+    pub fn is_cut_off(&self) -> bool {
+        self.node().is_cut_off()
+    }
+
     /// The nodes of the cluster in the order of their numbers; none when the node stands alone.
     pub fn cluster_nodes(&self) -> Vec<ClusterNodeView> {
         let Some(replication) = &self.node().replication else {

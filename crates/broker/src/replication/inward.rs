@@ -459,7 +459,10 @@ impl Node {
                     replication.hearsay.hear(from, figures);
                 }
             }
-            Wire::Applied { index } => self.heard_applied(from, index),
+            Wire::Applied { index } => self.wait_no_more([from], index),
+            Wire::Excused { index, nodes } => {
+                self.wait_no_more(nodes.into_iter().map(NodeId), index)
+            }
             Wire::HowFar { asked_ms } => self.asked_how_far(from, asked_ms),
             Wire::SoFar {
                 asked_ms,
@@ -546,7 +549,6 @@ impl Service for Node {
             return;
         };
         replication.told.forget(node);
-        replication.known.forget(node);
         self.flow.alarms.set_elsewhere(node.0, false, false);
         replication.hearsay.forget(node);
         let gone: Vec<HolderId> = replication

@@ -1,78 +1,40 @@
-//! A change of the metadata is answered once every node that can be reached has applied it: a client that hears of
-//! a new queue may publish to it through any node, and a message for it is nowhere taken as one for nobody.
+//! A change of the metadata is answered once no node can serve without it: a client that hears of a new queue or
+//! binding may publish through any node.
 //!
-//! Each node tells whoever asked for a change when it has applied it. One that is slow is not waited for for long.
+//! A node serves while it holds a lease (`up_to_date`). So each one has either applied the change and said so, or holds
+//! no lease, which the leader knows, or is waited for until its lease must have ended.
 
-use std::collections::HashMap;
-use std::time::Duration;
+use std::collections::{BTreeSet, HashMap};
 
-use cluster::{NodeId, Skill};
+use cluster::{CommittedEntry, NodeId, Skill};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use super::leases::LEASE_OVER;
 use super::wire::Wire;
 use crate::node::Node;
 use crate::until::until;
 
-/// How long a change waits for other nodes. Those that have not caught up by then are not waited for again before
-/// they have.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// How far other nodes are. Bounded by the nodes.
+/// For each other node, the last change of this one that need not wait for it. Bounded by the nodes.
 #[derive(Default)]
 pub(super) struct Known {
-    nodes: Mutex<HashMap<NodeId, Progress>>,
+    nodes: Mutex<HashMap<NodeId, u64>>,
     news: Notify,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Progress {
-    /// The last change of this node that it has said to have applied.
-    applied: u64,
-    /// The last one that it was waited for in vain.
-    given_up: u64,
-}
-
-impl Known {
-    fn has_applied(&self, node: NodeId, index: u64) {
-        let mut nodes = self.nodes.lock();
-        let progress = nodes.entry(node).or_default();
-        progress.applied = progress.applied.max(index);
-        drop(nodes);
-        self.news.notify_waiters();
-    }
-
-    /// The node cannot be reached: nobody waits for it.
-    pub(super) fn forget(&self, node: NodeId) {
-        self.nodes.lock().remove(&node);
-        self.news.notify_waiters();
-    }
-
-    fn is_waited_for(&self, node: NodeId, index: u64) -> bool {
-        let progress = self.nodes.lock().get(&node).copied();
-        let Progress { applied, given_up } = progress.unwrap_or_default();
-        applied < index && applied >= given_up
-    }
-
-    fn give_up(&self, node: NodeId, index: u64) {
-        let mut nodes = self.nodes.lock();
-        nodes.entry(node).or_default().given_up = index;
-    }
-}
-
 impl Node {
-    /// Waits until the other nodes that can be reached have applied this change, which this node asked for.
+    /// Waits until no other node serves without this change, which this node asked for.
     pub(crate) async fn is_known(&self, index: u64) {
         let Some(replication) = &self.replication else {
             return;
         };
-        let known = &replication.known;
-        let all_know = until(&known.news, || self.slow_nodes(index).is_empty());
-        if timeout(WAIT_MAX, all_know).await.is_err() {
+        let all_know = until(&replication.known.news, || {
+            self.slow_nodes(index).is_empty()
+        });
+        if timeout(LEASE_OVER, all_know).await.is_err() {
             for node in self.slow_nodes(index) {
                 tracing::info!(node = node.0, index, "a node is slow to hear of changes");
-                known.give_up(node, index);
             }
         }
     }
@@ -82,49 +44,53 @@ impl Node {
             return Vec::new();
         };
         let links = &replication.links;
+        // An older leader excuses nobody: who cannot answer would hold up every change.
+        let are_excused = !replication.metadata_leader_lacks(Skill::Excuses);
+        let can_answer = |node| links.is_up(node) && links.has(node, Skill::ToldChanges);
         let mut others = self.other_nodes();
-        others.retain(|node| {
-            links.is_up(*node)
-                && links.has(*node, Skill::ToldChanges)
-                && replication.known.is_waited_for(*node, index)
-        });
+        others.retain(|node| are_excused || can_answer(*node));
+        let known = replication.known.nodes.lock();
+        others.retain(|node| known.get(node).is_none_or(|last| *last < index));
         others
     }
 
-    /// Tells another node that a change which it asked for is applied here.
-    pub(crate) fn tell_applied(&self, asker: NodeId, index: u64) {
+    /// Tells the nodes that asked for the changes of an entry that it is applied here, and as the leader whom they
+    /// need not wait for.
+    pub(crate) fn tell_applied(&self, askers: BTreeSet<u64>, entry: &CommittedEntry) {
         let Some(replication) = &self.replication else {
             return;
         };
-        if asker != replication.me() && replication.links.has(asker, Skill::ToldChanges) {
-            self.say(asker, &Wire::Applied { index });
+        let index = entry.index;
+        let excused = match entry.leading {
+            true => self.nodes_without_lease(),
+            false => Vec::new(),
+        };
+        for asker in askers.into_iter().map(NodeId) {
+            if asker == replication.me() {
+                self.wait_no_more(excused.iter().copied(), index);
+                continue;
+            }
+            if replication.links.has(asker, Skill::ToldChanges) {
+                self.say(asker, &Wire::Applied { index });
+            }
+            if !excused.is_empty() && replication.links.has(asker, Skill::Excuses) {
+                let nodes = excused.iter().map(|node| node.0).collect();
+                self.say(asker, &Wire::Excused { index, nodes });
+            }
         }
     }
 
-    /// Another node has applied a change that this one asked for.
-    pub(super) fn heard_applied(&self, from: NodeId, index: u64) {
-        if let Some(replication) = &self.replication {
-            replication.known.has_applied(from, index);
+    /// These nodes do not serve without this change.
+    pub(super) fn wait_no_more(&self, nodes: impl IntoIterator<Item = NodeId>, index: u64) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let mut known = replication.known.nodes.lock();
+        for node in nodes {
+            let last = known.entry(node).or_default();
+            *last = index.max(*last);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_slow_node_is_waited_for_again_once_it_has_caught_up() {
-        let (known, node) = (Known::default(), NodeId(2));
-        assert!(known.is_waited_for(node, 5));
-        known.has_applied(node, 5);
-        assert!(!known.is_waited_for(node, 5));
-        assert!(known.is_waited_for(node, 9));
-        known.give_up(node, 9);
-        assert!(!known.is_waited_for(node, 10));
-        known.has_applied(node, 8);
-        assert!(!known.is_waited_for(node, 10));
-        known.has_applied(node, 9);
-        assert!(known.is_waited_for(node, 10));
+        drop(known);
+        replication.known.news.notify_waiters();
     }
 }

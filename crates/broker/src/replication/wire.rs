@@ -259,6 +259,12 @@ pub(super) enum Wire {
     Maintenance {
         is_drained: bool,
     },
+    // From here on known to programs that excuse.
+    /// These nodes hold no lease on the metadata, and get none before they have applied this change.
+    Excused {
+        index: u64,
+        nodes: Vec<u64>,
+    },
 }
 
 pub(super) fn write(message: &Wire) -> Option<Vec<u8>> {

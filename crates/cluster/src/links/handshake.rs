@@ -21,7 +21,7 @@ use crate::group::NodeId;
 const MAGIC: [u8; 4] = *b"SLMQ";
 /// Versions of the frames that this program speaks. A rolling upgrade needs each program to speak the
 /// newest version of the one before: `max` grows first, `min` follows a release later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 6 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 7 };
 
 /// What programs have learnt since the first version of the frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub enum Skill {
     Relays,
     /// A leader gives leave to elect another one at once.
     Leaves,
+    /// The leader of the metadata names the nodes that a change need not wait for.
+    Excuses,
 }
 
 impl Skill {
@@ -47,6 +49,7 @@ impl Skill {
             Self::ToldChanges => 4,
             Self::Relays => 5,
             Self::Leaves => 6,
+            Self::Excuses => 7,
         }
     }
 }

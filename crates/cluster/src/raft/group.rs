@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::adapter::{Adapter, Standing};
 use super::alone;
 use super::election::{self, Ear};
+use super::followers::Followers;
 use super::forwarding::{Forwarded, Held, Step};
 use super::hand_over::Leave;
 use super::inbound::Arriving;
@@ -102,6 +103,7 @@ pub(super) struct Shared<M: SnapshotMachine> {
     /// Whether leadership is on its way to another member: nothing is proposed meanwhile.
     pub(super) transferring: AtomicBool,
     pub(super) leave: Leave,
+    followers: Followers,
     /// Whether a change of the members is under way: one at a time.
     changing_members: AtomicBool,
     pub(super) in_flight: AtomicUsize,
@@ -179,6 +181,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             closed: AtomicBool::new(false),
             transferring: AtomicBool::new(false),
             leave: Leave::default(),
+            followers: Followers::default(),
             changing_members: AtomicBool::new(false),
             in_flight: AtomicUsize::new(0),
             applied_index: AtomicU64::new(covered),
@@ -244,7 +247,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// Whether this node leads and a majority has said so lately: nobody else does.
     pub fn leads_surely(&self) -> bool {
-        self.is_leading() && self.shared.has_lease()
+        self.is_leading() && !self.shared.is_transferring() && self.shared.is_followed()
     }
 
     /// Who leads, as far as this node knows. Nobody while this node's machine is still letting go: what it does
@@ -304,6 +307,7 @@ impl<M: SnapshotMachine> Shared<M> {
             links: Arc::clone(&self.links),
             stream: self.stream,
             leave: self.leave.clone(),
+            followers: self.followers.clone(),
         };
         let covered = self.covered.load(Ordering::Acquire);
         let (last_log_id, membership) = self.log.covered(covered);
@@ -373,6 +377,21 @@ impl<M: SnapshotMachine> Shared<M> {
         };
         let silent_ms = raft.data_metrics().borrow().millis_since_quorum_ack;
         silent_ms.is_none_or(|ms| ms < self.lease_ms)
+    }
+
+    /// As `has_lease`, at this very moment.
+    fn is_followed(&self) -> bool {
+        let (Some(raft), Some(term)) = (self.raft.get(), self.leading_term()) else {
+            return false;
+        };
+        let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
+        let (leader, lease) = (
+            (self.links.node().0, term),
+            Duration::from_millis(self.lease_ms),
+        );
+        // While the members change there are two sets of them.
+        let mut sets = members.membership().get_joint_config().iter();
+        sets.all(|voters| self.followers.are_majority(voters, leader, lease))
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {

@@ -17,7 +17,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::StreamId;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
+use super::followers::Followers;
 use super::hand_over::Leave;
 use super::types::{Chunks, SnapshotMeta, TypeConfig, Vote};
 use crate::group::NodeId;
@@ -37,6 +39,7 @@ pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) stream: StreamId,
     pub(super) leave: Leave,
+    pub(super) followers: Followers,
 }
 
 /// The way to one member.
@@ -44,6 +47,7 @@ pub(super) struct Member {
     links: Arc<Links>,
     stream: StreamId,
     leave: Leave,
+    followers: Followers,
     to: NodeId,
 }
 
@@ -74,6 +78,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             links: Arc::clone(&self.links),
             stream: self.stream,
             leave: self.leave.clone(),
+            followers: self.followers.clone(),
             to: NodeId(target),
         }
     }
@@ -152,7 +157,15 @@ impl RaftNetwork<TypeConfig> for Member {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError<openraft::error::Infallible>> {
-        self.call(Kind::Append, postcard::to_stdvec(&request)).await
+        let sent_at = Instant::now();
+        let answer = self
+            .call(Kind::Append, postcard::to_stdvec(&request))
+            .await?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            let term = request.vote.leader_id().get_term();
+            self.followers.accepted(self.to.0, term, sent_at);
+        }
+        Ok(answer)
     }
 
     async fn vote(

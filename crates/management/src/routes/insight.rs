@@ -7,7 +7,8 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::{AlarmView, ChannelView, ConnectionView, QueueFlow};
+use broker::Broker;
+use broker::observe::{ChannelView, ConnectionView, QueueFlow};
 use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::Origin;
@@ -307,7 +308,7 @@ async fn publisher_why(
     match found.as_slice() {
         [] => Err(ApiError::ObjectNotFound),
         [channel] => Ok(axum::response::IntoResponse::into_response(Json(
-            of_publisher(channel, api.broker().alarms()),
+            of_publisher(channel, api.broker()),
         ))),
         several => {
             let names: Vec<String> = several.iter().map(ChannelView::name).collect();
@@ -316,7 +317,7 @@ async fn publisher_why(
     }
 }
 
-fn of_publisher(channel: &ChannelView, alarms: AlarmView) -> PublisherWhy {
+fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
     let now_ms = now_ms();
     let hold = channel.hold();
     let traffic = channel.traffic();
@@ -337,11 +338,19 @@ fn of_publisher(channel: &ChannelView, alarms: AlarmView) -> PublisherWhy {
         .collect();
     // Alarms hold whoever publishes, not a channel of its own.
     if channel.connection().is_blocked() {
-        reasons.extend(alarms.short_of().map(|what| HoldReason {
+        reasons.extend(broker.alarms().short_of().map(|what| HoldReason {
             kind: "node".into(),
             queue: None,
             text: format!("the node is short of {what}"),
         }));
+    }
+    if broker.is_cut_off() {
+        reasons.push(HoldReason {
+            kind: "node".into(),
+            queue: None,
+            text: "the node is cut off from the majority of its cluster and may have missed bindings: \
+                   what they route is not confirmed".into(),
+        });
     }
     if let Some(limit) = channel.connection().paced_by() {
         reasons.push(HoldReason {
@@ -370,6 +379,7 @@ fn of_publisher(channel: &ChannelView, alarms: AlarmView) -> PublisherWhy {
         None if reasons.iter().any(|reason| reason.kind == "limit") => {
             "it publishes as much as it may; its connection is not read meanwhile".into()
         }
+        None if broker.is_cut_off() => "it should publish through another node".into(),
         None if !reasons.is_empty() => "the node asks it to wait".into(),
         None => format!(
             "nothing holds it: {} published, {} confirmed",
