@@ -66,7 +66,9 @@ impl RouteCache {
             ..RouteRequest::publish(exchange, routing_key.as_bytes(), &message)
         };
         let route = self.find(node, vhost, &request)?;
-        if self.routed.cacheable && extra_keys.is_empty() {
+        // A queue is in the metadata a moment before it lives, and no new version tells of that.
+        let is_whole = route.copies() == self.routed.queues.len() as u64;
+        if self.routed.cacheable && is_whole && extra_keys.is_empty() {
             self.remember(exchange, routing_key, &route);
         }
         Ok(route)

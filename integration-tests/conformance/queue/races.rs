@@ -3,7 +3,7 @@
 use std::thread;
 
 use integration_tests::request::{basic_consume, queue_delete};
-use integration_tests::{Connection, ConsumerSpec, QueueSpec, conformance};
+use integration_tests::{Connection, ConsumerSpec, Publication, QueueSpec, conformance};
 
 /// Turns in which the two sides meet in most of all ways.
 const TURNS: usize = 60;
@@ -63,5 +63,28 @@ fn what_one_channel_gives_back_as_its_connection_ends_does_not_go_to_another_of_
         careless.consume(&ConsumerSpec::of(&queue).no_ack());
         connection.drop_socket();
         watcher.expect_ready(&queue, 20);
+    });
+}
+
+#[test]
+fn who_published_to_a_queue_while_it_was_declared_reaches_it_afterwards() {
+    conformance(|trial| {
+        let publisher = trial.channel();
+        // The moment lasts for microseconds.
+        for turn in 0..5 * TURNS {
+            let (queue, address) = (trial.queue(&format!("coming-{turn}")), trial.address());
+            let (spec, message) = (
+                QueueSpec::durable(&queue),
+                Publication::to_queue(&queue, "!"),
+            );
+            let declaring =
+                thread::spawn(move || Connection::open(address).channel(1).declare(&spec));
+            while !declaring.is_finished() {
+                publisher.publish(&message);
+            }
+            publisher.purge(&queue);
+            publisher.put(&queue, "afterwards");
+            while publisher.get_soon(&queue).text() != "afterwards" {}
+        }
     });
 }
