@@ -8,6 +8,7 @@ mod alone;
 mod control;
 mod election;
 mod followers;
+mod former_leaders;
 mod forwarding;
 mod group;
 mod hand_over;

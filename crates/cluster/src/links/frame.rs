@@ -42,6 +42,8 @@ pub(crate) enum Kind {
     Join = 14,
     /// Whatever follows on the link is for the node with this number.
     Relay = 15,
+    /// The leader hands over, and will answer for every batch that it has.
+    Parting = 16,
 }
 
 impl Kind {
@@ -62,6 +64,7 @@ impl Kind {
             13 => Self::HandOver,
             14 => Self::Join,
             15 => Self::Relay,
+            16 => Self::Parting,
             _ => return None,
         })
     }
@@ -105,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_frame_comes_back_as_it_went() {
-        for octet in 1..=15 {
+        for octet in 1..=16 {
             let kind = Kind::of(octet).unwrap();
             let written = Frame::write(kind, StreamId(7), u64::MAX, b"body");
             let read = Frame::parse(written).unwrap();

@@ -38,6 +38,8 @@ pub enum Skill {
     Leaves,
     /// The leader of the metadata names the nodes that a change need not wait for.
     Excuses,
+    /// A leader that hands over says so to all.
+    Partings,
 }
 
 impl Skill {
@@ -49,7 +51,7 @@ impl Skill {
             Self::ToldChanges => 4,
             Self::Relays => 5,
             Self::Leaves => 6,
-            Self::Excuses => 7,
+            Self::Excuses | Self::Partings => 7,
         }
     }
 }

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -17,10 +16,6 @@ use super::types::Command;
 use crate::group::{Batch, NodeId};
 use crate::links::Kind;
 use crate::machine::{Abandoned, SnapshotMachine};
-
-/// How long a leader that was replaced may be silent about batches that it took. One that lives still
-/// applies what it had committed, and knows more of them than anybody else.
-const LAST_WORDS_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A batch that waits for a leader.
 pub(super) struct Held<C> {
@@ -148,7 +143,12 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     /// A node that leads no more did not take the batch: it goes to the next leader, in its place.
-    pub(super) fn hold_again(&self, number: u64, batch: Forwarded<M::Context>) {
+    pub(super) fn hold_again(&self, number: u64) {
+        // First: while the batch is in neither place, later ones would pass it.
+        let mut held = self.held.lock();
+        let Some(batch) = self.forwarded.lock().remove(&number) else {
+            return;
+        };
         let Forwarded {
             payload,
             contexts,
@@ -160,7 +160,6 @@ impl<M: SnapshotMachine> Shared<M> {
             contexts,
             logged: true,
         };
-        let mut held = self.held.lock();
         let place = held.partition_point(|own| own.number < number);
         held.insert(place, Held { number, batch });
         drop(held);
@@ -178,6 +177,9 @@ impl<M: SnapshotMachine> Shared<M> {
             let end = held.partition_point(|own| own.number < taken);
             held.drain(..end).collect()
         };
+        if !overtaken.is_empty() {
+            tracing::warn!(stream = %self.stream, batches = overtaken.len(), "batches are given up: later ones were taken first");
+        }
         for Held { batch, .. } in overtaken {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
         }
@@ -188,31 +190,9 @@ impl<M: SnapshotMachine> Shared<M> {
         self.give_up(|batch| at.is_none_or(|node| node == batch.to));
     }
 
-    /// Another member leads.
-    pub(super) fn replace_leader(&self, before: Option<NodeId>, now: Option<NodeId>) {
-        let mut replaced = self.replaced.lock();
-        replaced.extend(before.map(|before| (before, Instant::now() + LAST_WORDS_TIME_MAX)));
-        if let Some(now) = now {
-            replaced.remove(&now);
-        }
-    }
-
-    /// A node has said what became of a batch: it will say more.
-    pub(super) fn heard_outcome(&self, from: NodeId) {
-        if let Some(until) = self.replaced.lock().get_mut(&from) {
-            *until = Instant::now() + LAST_WORDS_TIME_MAX;
-        }
-    }
-
     /// Waits no longer for leaders of before that are silent.
     pub(super) fn give_up_replaced(&self) {
-        let silent: Vec<NodeId> = {
-            let (mut replaced, now) = (self.replaced.lock(), Instant::now());
-            let silent = replaced.iter().filter(|(_, until)| **until <= now);
-            let silent = silent.map(|(node, _)| *node).collect();
-            replaced.retain(|_, until| *until > now);
-            silent
-        };
+        let silent = self.former.lock().take_silent(Instant::now());
         for node in silent {
             self.give_up_forwarded(Some(node));
         }
@@ -223,6 +203,9 @@ impl<M: SnapshotMachine> Shared<M> {
             let mut forwarded = self.forwarded.lock();
             forwarded.extract_if(.., |_, batch| which(batch)).collect()
         };
+        if !lost.is_empty() {
+            tracing::warn!(stream = %self.stream, batches = lost.len(), "batches are given up: their leader does not answer");
+        }
         for (_, batch) in lost {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
         }

@@ -20,6 +20,7 @@ use super::adapter::{Adapter, Standing};
 use super::alone;
 use super::election::{self, Ear};
 use super::followers::Followers;
+use super::former_leaders::FormerLeaders;
 use super::forwarding::{Forwarded, Held, Step};
 use super::hand_over::Leave;
 use super::inbound::Arriving;
@@ -115,8 +116,7 @@ pub(super) struct Shared<M: SnapshotMachine> {
     pub(super) held: Mutex<VecDeque<Held<M::Context>>>,
     /// Batches at the leader, by their numbers.
     pub(super) forwarded: Mutex<BTreeMap<u64, Forwarded<M::Context>>>,
-    /// Leaders of before, and until when they are waited for. Bounded by the nodes.
-    pub(super) replaced: Mutex<BTreeMap<NodeId, Instant>>,
+    pub(super) former: Mutex<FormerLeaders>,
     /// Batches that came from other nodes while leadership was on its way. Bounded by their proposers.
     pub(super) asked: Mutex<Vec<(NodeId, Frame)>>,
     pub(super) arriving: Arriving,
@@ -189,7 +189,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             held: Mutex::default(),
             asked: Mutex::default(),
             forwarded: Mutex::default(),
-            replaced: Mutex::default(),
+            former: Mutex::default(),
             arriving: Arriving::default(),
             observer: RwLock::new(None),
         });
@@ -518,7 +518,10 @@ async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, raft: Raft) {
         shared.settle_standing(&mut shared.standing.lock());
         if leader != last_leader {
             tracing::info!(stream = %shared.stream, leader = leader.map(|node| node.0), "leader");
-            shared.replace_leader(last_leader, leader);
+            shared
+                .former
+                .lock()
+                .replaced(last_leader, leader, Instant::now());
             last_leader = leader;
         }
         shared.give_up_replaced();

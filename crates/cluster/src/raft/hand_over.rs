@@ -22,6 +22,8 @@ use crate::machine::SnapshotMachine;
 
 /// Beyond the lease, for heartbeats that were under way.
 const SILENCE_MARGIN: Duration = Duration::from_millis(50);
+/// How long the next leader is waited for.
+const SUCCESSOR_LEASES_MAX: u32 = 3;
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// The term whose leader lets this member follow it; 0 is none.
@@ -69,13 +71,16 @@ impl<M: SnapshotMachine> Shared<M> {
     /// Lets another member lead. Nothing is proposed meanwhile.
     async fn transfer(&self, raft: &Raft, to: NodeId) {
         let lease = Duration::from_millis(self.lease_ms);
+        self.announce_parting();
         let asked = match self.all_know_leave() {
             true => self.give_leave(raft, to, lease).await,
             false => self.fall_silent(raft, to, lease).await,
         };
-        // It may not want to lead; then this node goes on.
-        let end = Instant::now() + lease;
-        while asked && self.leading_term().is_some() && Instant::now() < end {
+        // It may not want to lead; then this node goes on. Not too soon: one that is only slow would undo what is
+        // proposed here from then on.
+        let end = Instant::now() + SUCCESSOR_LEASES_MAX * lease;
+        while asked && self.links.is_up(to) && self.leading_term().is_some() && Instant::now() < end
+        {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         raft.runtime_config().heartbeat(true);
@@ -88,6 +93,14 @@ impl<M: SnapshotMachine> Shared<M> {
             }
         }
         self.release_held();
+    }
+
+    /// Nodes that are no members send batches, too.
+    fn announce_parting(&self) {
+        let others = self.links.other_nodes().into_iter();
+        for node in others.filter(|node| self.links.has(*node, Skill::Partings)) {
+            self.links.send(node, Kind::Parting, self.stream, 0, &[]);
+        }
     }
 
     fn all_know_leave(&self) -> bool {

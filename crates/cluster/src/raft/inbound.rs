@@ -9,6 +9,7 @@ use openraft::Snapshot;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use serde::Serialize;
+use tokio::time::Instant;
 
 use super::forwarding::{Forwarded, Step};
 use super::group::Shared;
@@ -81,6 +82,7 @@ impl<M: SnapshotMachine> Inbound for Shared<M> {
             Kind::Leading => this.on_leading(from, &frame),
             Kind::Recall => this.on_recall(from, &frame),
             Kind::HandOver => this.on_hand_over(from, &frame),
+            Kind::Parting => this.former.lock().parts(from, Instant::now()),
             Kind::Reply | Kind::Message | Kind::Join | Kind::Relay => {}
         }
     }
@@ -198,15 +200,15 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     fn on_outcome(self: Arc<Self>, from: NodeId, frame: &Frame) {
-        self.heard_outcome(from);
+        self.former.lock().answered(from, Instant::now());
+        let outcome = Outcome::read(&frame.body);
+        if let Outcome::NotTaken = outcome {
+            return self.hold_again(frame.number);
+        }
         let forwarded = self.forwarded.lock().remove(&frame.number);
         let Some(forwarded) = forwarded else {
             return;
         };
-        let outcome = Outcome::read(&frame.body);
-        if let Outcome::NotTaken = outcome {
-            return self.hold_again(frame.number, forwarded);
-        }
         match outcome {
             Outcome::Committed(answer) => {
                 self.refuse_overtaken(frame.number);
