@@ -27,7 +27,7 @@ pub(crate) fn adopt(
     if !segments.may_adopt(sealed.end) {
         return Ok(0);
     }
-    let Some((store, entries)) = main_part(sealed, stores, owner) else {
+    let Some((store, entries)) = main_part(sealed, stores, owner, u64::MAX) else {
         return Ok(0);
     };
     let Some(segment) = segments.adopt(store, sealed, path, &entries)? else {
@@ -58,18 +58,20 @@ pub(crate) fn is_backlog(
 ) -> bool {
     let mut stores = segments.stores();
     stores.retain(|store| segments.usage(*store).live_bytes >= backlog_bytes);
-    main_part(sealed, &stores, owner).is_some()
+    main_part(sealed, &stores, owner, sealed.end.div_ceil(2)).is_some()
 }
 
-/// The store whose live items would take at least half as much as the file, and these items.
+/// The store whose live items would take at least half as much as the file, and these items, as far as
+/// `enough_bytes`.
 fn main_part(
     sealed: &SealedFile,
     stores: &[StoreId],
     owner: &dyn Owner,
+    enough_bytes: u64,
 ) -> Option<(StoreId, Vec<Entry>)> {
     let mut others_bytes = 0;
     for store in stores {
-        let (entries, bytes) = living(*store, sealed.id, owner);
+        let (entries, bytes) = living(*store, sealed.id, owner, enough_bytes);
         if 2 * bytes >= sealed.end {
             return Some((*store, entries));
         }
@@ -82,11 +84,11 @@ fn main_part(
 }
 
 /// What lives of the store in the file, and the bytes that a copy would take.
-fn living(store: StoreId, file: FileId, owner: &dyn Owner) -> (Vec<Entry>, u64) {
+fn living(store: StoreId, file: FileId, owner: &dyn Owner, enough_bytes: u64) -> (Vec<Entry>, u64) {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     let mut live = Vec::new();
     let mut from = Some(0);
-    while let Some(first) = from {
+    while let Some(first) = from.filter(|_| bytes < enough_bytes) {
         live.clear();
         owner.live_items(store, file, first, &mut live);
         from = live.last().and_then(|newest| newest.id.checked_add(1));

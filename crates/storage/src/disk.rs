@@ -42,6 +42,10 @@ pub trait Disk: Send + Sync + Debug {
     }
     /// Removes a name, and the file with its last one; durable after `sync_dir`.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// As `remove`, for a large file that nobody reads any more. May take longer, so that others need not wait.
+    fn remove_gently(&self, path: &Path) -> io::Result<()> {
+        self.remove(path)
+    }
     /// Makes creations, renames and removals in the directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes everything below the directory durable, also what a killed process wrote before.
@@ -114,6 +118,9 @@ pub(crate) fn write_all_at(
     }
     Ok(())
 }
+
+/// What [`Disk::remove_gently`] gives back at a time.
+const FREED_AT_ONCE_BYTES: u64 = 2 << 20;
 
 /// The file system of the machine.
 #[derive(Debug, Clone, Copy, Default)]
@@ -190,6 +197,24 @@ impl Disk for RealDisk {
         std::fs::remove_file(path)
     }
 
+    /// A device that is told of all freed blocks at once keeps the journal waiting for tens of milliseconds.
+    fn remove_gently(&self, path: &Path) -> io::Result<()> {
+        let file = self.open(path)?;
+        self.remove(path)?;
+        let steps = file.len()?.div_ceil(FREED_AT_ONCE_BYTES);
+        let is_last_name = file.names()? == 0;
+        let Some(dir) = path.parent().filter(|_| steps > 1 && is_last_name) else {
+            return Ok(());
+        };
+        // If its name came back after a crash, it would have to be whole.
+        self.sync_dir(dir)?;
+        // What cannot be cut off goes when the file is closed.
+        let _ = (1..steps)
+            .rev()
+            .try_for_each(|left| file.set_len(left * FREED_AT_ONCE_BYTES));
+        Ok(())
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         File::open(dir)?.sync_all()
     }
@@ -238,5 +263,24 @@ impl DiskFile for RealFile {
 
     fn names(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.nlink())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_removed_gently_stays_whole_under_its_other_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let (one, other) = (dir.path().join("one"), dir.path().join("other"));
+        let file = RealDisk.create(&one).unwrap();
+        file.set_len(3 * FREED_AT_ONCE_BYTES).unwrap();
+        RealDisk.link(&one, &other).unwrap();
+        RealDisk.remove_gently(&one).unwrap();
+        assert_eq!(file.len().unwrap(), 3 * FREED_AT_ONCE_BYTES);
+        RealDisk.remove_gently(&other).unwrap();
+        assert_eq!(file.len().unwrap(), FREED_AT_ONCE_BYTES);
+        assert!(RealDisk.list(dir.path()).unwrap().is_empty());
     }
 }

@@ -137,6 +137,10 @@ impl Disk for PatientDisk {
         self.disk.remove(path)
     }
 
+    fn remove_gently(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_gently(path)
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.sync_dir(dir)
     }

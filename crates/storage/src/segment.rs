@@ -305,7 +305,7 @@ impl SegmentStore {
         let path = self.files.path(key);
         let heir = journal.filter(|_| is_adopted);
         if !heir.map_or(Ok(false), |journal| journal.take_back(&path))? {
-            match self.files.disk().remove(&path) {
+            match self.files.disk().remove_gently(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed.during("remove", &path)?,
             }

@@ -6,94 +6,83 @@
 
 use std::io::{self, IoSlice};
 
+use memmap2::MmapMut;
+
 use crate::disk::{BLOCK_BYTES, DiskFile, write_all_at};
 
+/// A huge page. A device takes one piece of memory much sooner than hundreds of scattered pages.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Bytes that are gathered for one write; what is larger goes in several.
-const GATHERED_BYTES_MAX: usize = 4 << 20;
-/// Memory that is taken at first.
-const ROOM_BYTES_MIN: usize = 16 << 10;
-static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
+const GATHERED_BYTES_MAX: usize = HUGE_PAGE_BYTES;
 
 #[derive(Debug)]
 pub(super) struct Blocks {
-    /// Zeros up to the first aligned byte, then the blocks.
-    memory: Vec<u8>,
-    /// How many zeros.
-    skipped: usize,
+    /// Twice what is used, so that a huge page lies within it wherever it begins. The rest is never touched.
+    memory: MmapMut,
+    /// Bytes that are not written, and those of the begun block.
+    held: usize,
     /// Where the first block belongs in the file.
     offset: u64,
 }
 
 impl Blocks {
-    /// Of a file that begins with these bytes.
-    pub(super) fn beginning_with(header: &[u8]) -> Self {
+    /// Of a file that begins with these bytes, a block at most.
+    pub(super) fn beginning_with(header: &[u8]) -> io::Result<Self> {
+        let memory = MmapMut::map_anon(GATHERED_BYTES_MAX + HUGE_PAGE_BYTES)?;
+        // A system without huge pages gives small ones.
+        #[cfg(target_os = "linux")]
+        let _ = memory.advise(memmap2::Advice::HugePage);
         let mut blocks = Self {
-            memory: Vec::new(),
-            skipped: 0,
+            memory,
+            held: 0,
             offset: 0,
         };
-        blocks.make_room(header.len());
-        blocks.memory.extend_from_slice(header);
-        blocks
+        blocks.take(header);
+        Ok(blocks)
     }
 
-    /// Where the next byte belongs.
-    fn end(&self) -> u64 {
-        self.offset + self.held() as u64
+    fn room(&mut self) -> &mut [u8] {
+        let skipped = self.memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
+        let room = self.memory.get_mut(skipped..skipped + GATHERED_BYTES_MAX);
+        room.expect("the map is larger by more than is skipped")
     }
 
-    /// Bytes that are not written, and those of the begun block.
-    fn held(&self) -> usize {
-        self.memory.len() - self.skipped
+    /// Adds as much as there is room for; answers the rest.
+    fn take<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        let held = self.held;
+        let (_, free) = self.room().split_at_mut(held);
+        let (now, later) = bytes.split_at(bytes.len().min(free.len()));
+        free.split_at_mut(now.len()).0.copy_from_slice(now);
+        self.held += now.len();
+        later
     }
 
     /// Adds bytes to the end. Writes when as much is gathered as may be.
-    pub(super) fn append(&mut self, file: &dyn DiskFile, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() {
-            if self.held() >= GATHERED_BYTES_MAX {
-                self.write(file, 0)?;
-            }
-            let (now, later) = bytes.split_at(bytes.len().min(GATHERED_BYTES_MAX - self.held()));
-            self.make_room(now.len());
-            self.memory.extend_from_slice(now);
-            bytes = later;
+    pub(super) fn append(&mut self, file: &dyn DiskFile, bytes: &[u8]) -> io::Result<()> {
+        let mut rest = self.take(bytes);
+        while !rest.is_empty() {
+            self.write(file, 0)?;
+            rest = self.take(rest);
         }
         Ok(())
     }
 
     /// Writes all that was added, and zeros behind it: to the end of its block, and on to `file_bytes` if
-    /// that is further.
+    /// that is further, as far as one write goes.
     pub(super) fn write(&mut self, file: &dyn DiskFile, file_bytes: u64) -> io::Result<()> {
-        let held = self.held();
-        let end = self.end().max(file_bytes).next_multiple_of(BLOCK_BYTES);
-        let mut missing = (end - self.end()) as usize;
-        self.make_room(missing);
-        while missing > 0 {
-            let zeros = ZEROS.get(..missing).unwrap_or(&ZEROS);
-            self.memory.extend_from_slice(zeros);
-            missing -= zeros.len();
-        }
-        let blocks = self.memory.get(self.skipped..).unwrap_or_default();
-        write_all_at(file, &mut [IoSlice::new(blocks)], self.offset)?;
+        let (held, offset) = (self.held, self.offset);
+        let wanted = file_bytes
+            .saturating_sub(offset)
+            .clamp(held as u64, GATHERED_BYTES_MAX as u64);
+        let (blocks, _) = self
+            .room()
+            .split_at_mut(wanted.next_multiple_of(BLOCK_BYTES) as usize);
+        blocks.split_at_mut(held).1.fill(0);
+        write_all_at(file, &mut [IoSlice::new(blocks)], offset)?;
         let whole = held - held % BLOCK_BYTES as usize;
-        self.memory.truncate(self.skipped + held);
-        self.memory.drain(self.skipped..self.skipped + whole);
+        blocks.copy_within(whole..held, 0);
+        self.held -= whole;
         self.offset += whole as u64;
         Ok(())
-    }
-
-    /// Makes room in place, or moves all to a larger piece of memory: a vector that grew by itself would
-    /// not stay aligned.
-    fn make_room(&mut self, bytes: usize) {
-        if self.memory.capacity() - self.memory.len() >= bytes {
-            return;
-        }
-        let needed = self.held() + bytes;
-        let room = (2 * needed).clamp(ROOM_BYTES_MIN, GATHERED_BYTES_MAX.max(needed));
-        let mut memory: Vec<u8> = Vec::with_capacity(room + BLOCK_BYTES as usize);
-        let skipped = memory.as_ptr().align_offset(BLOCK_BYTES as usize);
-        memory.resize(skipped, 0);
-        memory.extend_from_slice(self.memory.get(self.skipped..).unwrap_or_default());
-        (self.memory, self.skipped) = (memory, skipped);
     }
 }

@@ -208,7 +208,8 @@ impl Pool {
         // Before the first byte: a recycled file whose old name came back must still hold its old
         // records. And no record may be reported durable in a file whose name is not.
         self.disk.sync_dir(&self.dir).during("sync", &self.dir)?;
-        let mut blocks = Blocks::beginning_with(&record::encode_file_header(id, capacity));
+        let header = record::encode_file_header(id, capacity);
+        let mut blocks = Blocks::beginning_with(&header).during("write", &path)?;
         let mut file = self.disk.open_for_blocks(&path).during("open", &path)?;
         let mut written = blocks.write(&*file, 0);
         if matches!(&written, Err(error) if error.kind() == io::ErrorKind::InvalidInput) {
@@ -343,7 +344,7 @@ impl Pool {
 
     fn remove(&self, file: FreeFile) -> Result<()> {
         let path = free_path(&self.dir, file.id);
-        self.disk.remove(&path).during("remove", &path)
+        self.disk.remove_gently(&path).during("remove", &path)
     }
 
     /// Whether to keep no free files, and no full ones longer than they are needed: the disk is short of room.
