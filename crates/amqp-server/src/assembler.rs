@@ -23,6 +23,7 @@ pub(crate) struct WholeContent<'a> {
 /// Looks for header and body of a message right at the beginning of `bytes`. `None` when they
 /// are not both there in one piece, or anything is wrong with them or must be changed: the frame by
 /// frame way then finds the same and deals with it.
+#[inline(always)]
 pub(crate) fn whole_content<'a>(
     decoder: &FrameDecoder,
     bytes: &'a [u8],
@@ -60,6 +61,7 @@ pub(crate) fn whole_content<'a>(
 }
 
 /// Reads a content header and checks what a publish needs of it.
+#[inline(always)]
 fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolFault> {
     let header = ContentHeader::decode(payload).map_err(|_| ProtocolFault::Internal)?;
     // rabbitmq: the weight is looked at first.

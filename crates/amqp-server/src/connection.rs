@@ -24,11 +24,13 @@ use crate::handshake::{self, Opened};
 use crate::heartbeat::{HeartbeatWatch, Pulse};
 use crate::input::Input;
 use crate::linger::{self, LastWord};
+use crate::low_water::LowWater;
 use crate::options::AmqpServerOptions;
 use crate::outbox::FrameOutbox;
 use crate::pace::{Pace, REST_MAX};
 use crate::reply::{self, Close};
 use crate::serving::Serving;
+use crate::torrent::{PORTION_WAIT, Poured, Torrent};
 use crate::writer;
 
 /// Longest time without a written byte while so much waits that the client is not read.
@@ -150,6 +152,9 @@ struct Running<R> {
     writer: JoinHandle<()>,
     session_closed: bool,
     pace: Pace,
+    torrent: Torrent,
+    /// Raised while it is one.
+    low_water: Option<LowWater>,
     /// Since when, and at how many written bytes, the outbox keeps us from reading.
     stalled: Option<(Instant, u64)>,
 }
@@ -227,6 +232,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
             writer,
             session_closed: false,
             pace: Pace::default(),
+            torrent: Torrent::default(),
+            low_water: None,
             stalled: None,
         }
     }
@@ -234,6 +241,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
     /// Runs to the end, including everything that must be said and given back.
     async fn run(mut self, shutdown: &CancellationToken) -> End {
         let end = self.serve(shutdown).await;
+        self.low_water = None;
         Box::pin(self.finish(&end, shutdown)).await;
         end
     }
@@ -247,6 +255,9 @@ impl<R: AsyncRead + Unpin> Running<R> {
                 return end;
             }
             let gate = self.gate();
+            if gate != Gate::Open {
+                self.watch_torrent(None);
+            }
             outcome = match self.wait(gate, &mut ticks, shutdown).await {
                 Event::Shutdown => Err(closed(&Refusal::Shutdown)),
                 Event::Lost => Err(End::Dropped(self.outbox.loss().to_string())),
@@ -257,6 +268,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
                 Event::Read(Ok(count)) => {
                     self.session.received(count);
                     self.watch.heard();
+                    self.raise_low_water();
                     self.turn().await
                 }
                 Event::GateOpened => Ok(()),
@@ -276,10 +288,38 @@ impl<R: AsyncRead + Unpin> Running<R> {
         let (used, outcome) = self.serving.frames(self.input.bytes()).await;
         self.input.consume(used);
         let pays = self.pace.read(used, self.serving.publishes(), said);
-        let rests = pays && self.serving.can_wait();
+        let can_wait = self.serving.can_wait();
+        let poured = (can_wait && !self.session.consumes()).then(|| Poured {
+            bytes: used,
+            is_hasty: pays,
+            publishes: self.serving.publishes(),
+            unconfirmed: self.serving.unconfirmed(),
+        });
         broker::turn(|| self.serving.end_turn());
-        self.pace.turned(rests, self.outbox.said());
+        self.pace.turned(pays && can_wait, self.outbox.said());
+        self.watch_torrent(poured);
         outcome
+    }
+
+    /// The client has poured publishes, or done anything else.
+    fn watch_torrent(&mut self, poured: Option<Poured>) {
+        let before = self.torrent.portion_bytes();
+        let goes_on = || self.low_water.as_ref().is_some_and(LowWater::has_unread);
+        match poured {
+            Some(read) => self.torrent.poured(Instant::now(), read, goes_on),
+            None => self.torrent.ebbed(Instant::now()),
+        }
+        if self.torrent.portion_bytes() != before {
+            self.low_water = None;
+            self.raise_low_water();
+        }
+    }
+
+    /// A torrent's socket wakes nobody for less than a portion.
+    fn raise_low_water(&mut self) {
+        if let (None, Some(bytes)) = (&self.low_water, self.torrent.portion_bytes()) {
+            self.low_water = self.outbox.low_water(bytes);
+        }
     }
 
     fn gate(&mut self) -> Gate {
@@ -320,6 +360,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
             session,
             outbox,
             pace,
+            low_water,
             stalled,
             ..
         } = self;
@@ -335,7 +376,12 @@ impl<R: AsyncRead + Unpin> Running<R> {
             signal = session.signal() => Event::Signal(signal),
             _ = ticks.tick() => Event::Tick,
             count = async {
-                if let Some(said) = pace.rest() {
+                if low_water.is_some() {
+                    match tokio::time::timeout(PORTION_WAIT, input.fill(reader)).await {
+                        Ok(count) => return count,
+                        Err(_) => *low_water = None,
+                    }
+                } else if let Some(said) = pace.rest() {
                     // Either way it is read.
                     let _ = tokio::time::timeout(REST_MAX, outbox.says_more(said)).await;
                 }

@@ -23,8 +23,10 @@ mod assembler;
 mod channel_table;
 mod client_traits;
 mod dispatch;
+mod in_a_row;
 mod input;
 mod serving;
+mod torrent;
 
 mod out_buffer;
 mod outbox;

@@ -8,15 +8,22 @@ use std::sync::Arc;
 use tokio::net::tcp::OwnedWriteHalf;
 
 /// Enough to wake a reader that rests.
-const MUCH_BYTES: libc::c_int = 64 << 10;
+pub(crate) const MUCH_BYTES: usize = 64 << 10;
 
 /// While this lives, its reader is woken for much only.
 pub(crate) struct LowWater(Arc<OwnedWriteHalf>);
 
 impl LowWater {
-    pub(crate) fn raised(socket: Arc<OwnedWriteHalf>) -> Self {
-        set(socket.as_ref().as_ref().as_raw_fd(), MUCH_BYTES);
+    pub(crate) fn raised(socket: Arc<OwnedWriteHalf>, bytes: usize) -> Self {
+        let bytes = libc::c_int::try_from(bytes).unwrap_or(1);
+        set(socket.as_ref().as_ref().as_raw_fd(), bytes);
         Self(socket)
+    }
+
+    /// Whether anything waits to be read, however little.
+    pub(crate) fn has_unread(&self) -> bool {
+        let socket = socket2::SockRef::from(self.0.as_ref().as_ref());
+        socket.peek(&mut [std::mem::MaybeUninit::uninit()]).is_ok()
     }
 }
 

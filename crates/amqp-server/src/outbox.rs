@@ -21,7 +21,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::low_water::LowWater;
+use crate::low_water::{LowWater, MUCH_BYTES};
 use crate::out_buffer::OutBuffer;
 use crate::reply;
 
@@ -37,7 +37,10 @@ pub(crate) const OUTBOX_PAUSE_BYTES: usize = 64 << 20;
 pub(crate) const OUTBOX_BYTES_MAX: usize = 128 << 20;
 
 /// Up to so many bytes are written by the thread that ends a turn; more are worth a writer's wake-up.
-const WRITTEN_AT_ONCE_BYTES_MAX: usize = 4 << 10;
+const WRITTEN_AT_ONCE_BYTES_MAX: usize = 64 << 10;
+
+/// More are written behind the other outboxes of the turn.
+const BULKY_BYTES: usize = 4 << 10;
 
 /// Most slices of one such write.
 const SLICES_MAX: usize = 16;
@@ -290,10 +293,17 @@ impl FrameOutbox {
         self.said.load(Ordering::Acquire)
     }
 
+    /// While it lives, the socket wakes its reader for so many bytes only. None where it is encrypted.
+    pub(crate) fn low_water(&self, bytes: usize) -> Option<LowWater> {
+        Some(LowWater::raised(
+            self.direct.get()?.socket.upgrade()?,
+            bytes,
+        ))
+    }
+
     /// Returns once more than so often something was said. Until then the socket wakes nobody for little.
     pub(crate) async fn says_more(&self, than: u64) {
-        let socket = self.direct.get().and_then(|direct| direct.socket.upgrade());
-        let _low_water = socket.map(LowWater::raised);
+        let _low_water = self.low_water(MUCH_BYTES);
         loop {
             let spoke = self.spoke.notified();
             {
@@ -348,6 +358,10 @@ impl Fillable for FrameOutbox {
             return;
         }
         state.waiting.clear();
+    }
+
+    fn is_bulky(&self) -> bool {
+        self.state.lock().waiting.remaining() > BULKY_BYTES
     }
 
     fn wake_writer(&self) {

@@ -9,6 +9,8 @@ use std::time::Duration;
 /// Publishes between two words of the broker from which on a client is a hasty one. Fewer are read as they come, so
 /// that none of them misses the next write of the journal.
 const PUBLISHES_OF_HASTE: u32 = 16;
+/// Small reads between two such words that are no chance.
+const PIECES_OF_HASTE: u32 = 3;
 /// A read that brings so much costs little a byte, and more is there.
 const LARGE_BYTES: usize = 16 << 10;
 /// Longest rest: the broker may have nothing to say.
@@ -21,7 +23,8 @@ pub(crate) struct Pace {
     said: u64,
     /// Since it spoke.
     publishes: u32,
-    reads: u32,
+    /// Reads among them that brought few.
+    pieces: u32,
     rests: bool,
 }
 
@@ -30,12 +33,14 @@ impl Pace {
     /// before the next one would pay.
     pub(crate) fn read(&mut self, bytes: usize, publishes: u32, said: u64) -> bool {
         if said != self.said {
-            (self.publishes, self.reads) = (0, 0);
+            (self.publishes, self.pieces) = (0, 0);
         }
         self.publishes = self.publishes.saturating_add(publishes);
-        self.reads = self.reads.saturating_add(1);
+        self.pieces = self
+            .pieces
+            .saturating_add((publishes < PUBLISHES_OF_HASTE).into());
         // What had gathered while it rested was a heap by our doing.
-        let in_pieces = self.rests || self.publishes / self.reads < PUBLISHES_OF_HASTE;
+        let in_pieces = self.rests || self.pieces >= PIECES_OF_HASTE;
         self.publishes >= PUBLISHES_OF_HASTE && in_pieces && bytes < LARGE_BYTES
     }
 

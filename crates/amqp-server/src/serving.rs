@@ -3,6 +3,7 @@
 //!
 //! Knows the channel table, the session and the outbox; must not know the socket.
 
+use std::iter;
 use std::sync::Arc;
 
 use amqp::{
@@ -18,6 +19,7 @@ use crate::client_traits::ClientTraits;
 use crate::ending::{Cause, End, Failure};
 use crate::fault::{MethodId, ProtocolFault};
 use crate::handshake::Tuned;
+use crate::in_a_row::Row;
 use crate::options::{AmqpServerOptions, MESSAGE_SIZE_CEILING};
 use crate::outbox::FrameOutbox;
 use crate::reply::{self, Close};
@@ -162,6 +164,15 @@ impl Serving {
             && self.channels.touched().all(|open| open.channel.can_wait())
     }
 
+    /// The most publishes that wait for a confirm on one of the channels of this turn.
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        let each = self
+            .channels
+            .touched()
+            .map(|open| open.channel.unconfirmed());
+        each.max().unwrap_or(0)
+    }
+
     /// Lets every touched channel do what its methods collected.
     pub(crate) fn end_turn(&mut self) {
         self.channels.end_turn();
@@ -304,9 +315,14 @@ impl Serving {
             return Ok(Accepted::Cold(method));
         };
         let at = MethodId::of(frame.payload);
+        let mut row = Row::new(self.decoder, number, rest);
         let settled = match method {
-            Method::BasicPublish(publish) => return self.publish(number, &publish, rest),
-            Method::BasicAck(ack) => open.channel.ack(ack.delivery_tag, ack.multiple),
+            Method::BasicPublish(publish) => return self.publish(&frame, &publish, rest),
+            Method::BasicAck(ack) => {
+                let first = iter::once((ack.delivery_tag, ack.multiple));
+                open.channel
+                    .ack_each(first.chain(iter::from_fn(|| row.ack())))
+            }
             Method::BasicNack(nack) => {
                 open.channel
                     .nack(nack.delivery_tag, nack.multiple, nack.requeue)
@@ -315,7 +331,7 @@ impl Serving {
             method => return Ok(Accepted::Cold(method)),
         };
         settled.map_err(|refusal| Cause::from(refusal).at(at))?;
-        Ok(DONE)
+        Ok(Accepted::Done { taken: row.taken })
     }
 
     /// Takes a method whose names are no UTF-8, which only a publish may have.
@@ -338,39 +354,41 @@ impl Serving {
             mandatory: raw.mandatory,
             immediate: raw.immediate,
         };
-        self.publish(frame.channel, &publish, rest)
+        self.publish(frame, &publish, rest)
     }
 
     /// Takes basic.publish: together with its content when that is all here, else as the
-    /// beginning of an assembly.
+    /// beginning of an assembly. Those that follow with the same method are taken along.
     fn publish<'a>(
         &mut self,
-        number: u16,
+        frame: &Frame<'_>,
         call: &BasicPublish<&str>,
         rest: &'a [u8],
     ) -> Result<Accepted<'a>, Failure> {
-        let Some(content) =
-            assembler::whole_content(&self.decoder, rest, number, self.message_size_max)
-        else {
-            if let Some(open) = self.channels.open(number) {
-                open.assembly = Some(Assembly::AwaitHeader(PublishCall::from(call)));
-            }
+        let Some(open) = self.channels.touch(frame.channel) else {
             return Ok(DONE);
         };
-        self.complete(
-            number,
-            Publish {
+        let mut row = Row::new(self.decoder, frame.channel, rest);
+        while let Some(content) = row.content(frame.payload, self.message_size_max) {
+            self.publishes += 1;
+            let publish = Publish {
                 exchange: call.exchange,
                 routing_key: call.routing_key,
                 mandatory: call.mandatory,
                 immediate: call.immediate,
                 properties: content.properties,
                 body: content.body,
-            },
-        )?;
-        Ok(Accepted::Done {
-            taken: content.used,
-        })
+            };
+            // What was taken before a refusal is read again, and passed over: its channel is closing then.
+            open.channel.publish(publish).map_err(refused_publish)?;
+            if self.session.pause().is_some() {
+                break;
+            }
+        }
+        if row.taken == 0 {
+            open.assembly = Some(Assembly::AwaitHeader(PublishCall::from(call)));
+        }
+        Ok(Accepted::Done { taken: row.taken })
     }
 
     /// Takes a content header or body frame on channel ≥ 1.
@@ -453,7 +471,7 @@ impl Serving {
                 max: self.message_size_max,
                 configured: self.message_size_max < MESSAGE_SIZE_CEILING,
             };
-            return Err(Cause::from(refusal).at(MethodId::BASIC_PUBLISH));
+            return Err(refused_publish(refusal));
         }
         self.complete(
             number,
@@ -473,9 +491,7 @@ impl Serving {
         let Some(open) = self.channels.touch(number) else {
             return Ok(());
         };
-        open.channel
-            .publish(publish)
-            .map_err(|refusal| Cause::from(refusal).at(MethodId::BASIC_PUBLISH))
+        open.channel.publish(publish).map_err(refused_publish)
     }
 }
 
@@ -504,6 +520,10 @@ fn ends_a_close(payload: &[u8]) -> bool {
             method: 10 | 40 | 41
         }
     )
+}
+
+fn refused_publish(refusal: Refusal) -> Failure {
+    Cause::from(refusal).at(MethodId::BASIC_PUBLISH)
 }
 
 fn undecodable(fault: MethodFault, frame: &Frame<'_>) -> Failure {

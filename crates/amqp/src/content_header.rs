@@ -41,7 +41,7 @@ impl<'a> ContentHeader<'a> {
     ///
     /// # Errors
     /// Any [`ContentHeaderFault`].
-    #[inline]
+    #[inline(always)]
     pub fn decode(payload: &'a [u8]) -> Result<Self, ContentHeaderFault> {
         let mut reader = Reader::new(payload);
         let fixed = |reader: &mut Reader<'a>| Some((reader.u16()?, reader.u16()?, reader.u64()?));

@@ -130,7 +130,7 @@ impl Head {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn classify<'a>(head: Head, payload: &'a [u8]) -> Result<Frame<'a>, FrameFault> {
     let kind = match FrameKind::from_octet(head.type_octet) {
         Some(kind) if payload.len() >= payload_bytes_min(kind) => kind,

@@ -189,6 +189,16 @@ impl<'a> Method<'a> {
         whole(publish, &reader)
     }
 
+    /// A sound `basic.ack`; `None` for anything else, which is not decoded.
+    #[inline]
+    #[must_use]
+    pub fn ack(payload: &[u8]) -> Option<BasicAck> {
+        let mut reader = Reader::new(payload);
+        let ids = (reader.u16()?, reader.u16()?);
+        let ack = BasicAck::read(&mut reader).filter(|_| ids == (BASIC_CLASS_ID, 80));
+        whole(ack, &reader)
+    }
+
     /// Class id and method id of a payload, whether it can be decoded or not.
     #[must_use]
     pub fn ids(payload: &[u8]) -> Option<(u16, u16)> {

@@ -137,7 +137,7 @@ impl<'a> Properties<'a> {
     ///
     /// # Errors
     /// Any [`PropertyError`].
-    #[inline]
+    #[inline(always)]
     pub fn parse_and_scan(raw: &'a [u8]) -> Result<(Self, PropertyScan<'a>), PropertyError> {
         let mut scan = PropertyScan::default();
         let mut reader = Reader::new(raw);

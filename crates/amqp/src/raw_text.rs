@@ -41,7 +41,7 @@ pub fn text_of(octets: &[u8]) -> Option<String> {
 #[inline]
 #[must_use]
 pub fn octets_of(text: &str) -> Cow<'_, [u8]> {
-    match text.as_bytes().contains(&LEAD) {
+    match !text.is_ascii() && text.as_bytes().contains(&LEAD) {
         false => Cow::Borrowed(text.as_bytes()),
         true => Cow::Owned(restored(text)),
     }

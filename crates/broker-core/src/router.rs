@@ -10,7 +10,10 @@ use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 
 pub use explain::{RouteStep, Via};
-pub use request::{LazyMessage, MessageView, NoMessage, RouteRequest, bcc_keys, carbon_copy_keys};
+pub use request::{
+    LazyMessage, MessageView, NoMessage, RouteRequest, bcc_keys, carbon_copy_keys,
+    has_carbon_copies,
+};
 
 use crate::exchange::table::{ExchangeSlot, Probe, Target, Targets};
 use crate::metadata::{Exchange, QueueId, Vhost};

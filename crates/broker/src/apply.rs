@@ -20,7 +20,7 @@ use crate::durability::group_of;
 use crate::node::Node;
 use crate::origin::{self, Origin};
 use crate::queue::{After, Arrival, Queue, resident};
-use crate::record::{self, Command, Commands, EntryMeta};
+use crate::record::{self, Command, Commands, EntryMeta, Lengths};
 use crate::recovery;
 use crate::replication::{self, RollCall};
 use crate::route::keeps;
@@ -57,6 +57,7 @@ struct Placement {
     meta: EntryMeta,
     blob_at: u32,
     blob_len: u32,
+    lengths: Lengths,
 }
 
 /// What the messages of a batch are.
@@ -176,13 +177,17 @@ impl QueueGroup {
                     blob_at,
                     blob_len,
                 }) => {
-                    placements.extend(targets.iter().map(|queue| Placement {
-                        queue,
-                        ordinal: publishes,
-                        meta,
-                        blob_at,
-                        blob_len,
-                    }));
+                    let blob = &entry.payload[blob_at as usize..][..blob_len as usize];
+                    if let Some(lengths) = record::blob_lengths(blob) {
+                        placements.extend(targets.iter().map(|queue| Placement {
+                            queue,
+                            ordinal: publishes,
+                            meta,
+                            blob_at,
+                            blob_len,
+                            lengths,
+                        }));
+                    }
                     if targets.iter().len() > 1 {
                         shared.push((blob_at, AtomicU32::new(0)));
                     }
@@ -248,7 +253,7 @@ impl StateMachine for QueueGroup {
             placements,
             bytes,
             shared,
-        } = self.read(&node, &entry, origins.len());
+        } = self.read(&node, &entry, origin::messages(&origins));
         let batch = Arc::new(Batch {
             bytes: entry.payload,
             at: entry.at,
@@ -274,22 +279,11 @@ impl StateMachine for QueueGroup {
                 continue;
             };
             let mut after = After::default();
-            let arrivals = run.iter().filter_map(|placement| {
-                let Placement {
-                    ordinal,
-                    meta,
-                    blob_at,
-                    blob_len,
-                    ..
-                } = *placement;
-                let blob = &batch.bytes[blob_at as usize..][..blob_len as usize];
-                let lengths = record::blob_lengths(blob)?;
-                Some(Arrival {
-                    id: Some(entry_id(entry.index, ordinal)),
-                    meta,
-                    bytes: queue.logical_bytes(lengths),
-                    content: resident(&batch, blob_at, blob_len),
-                })
+            let arrivals = run.iter().map(|new| Arrival {
+                id: Some(entry_id(entry.index, new.ordinal)),
+                meta: new.meta,
+                bytes: queue.logical_bytes(new.lengths),
+                content: resident(&batch, new.blob_at, new.blob_len),
             });
             queue.enqueue(&node, now, arrivals, &mut after);
             if run
@@ -333,7 +327,11 @@ impl StateMachine for QueueGroup {
             return;
         }
         node.pressure.remove(replication::message_bytes(&payload));
-        tracing::warn!(publishes = origins.len(), ?why, "publishes are abandoned");
+        tracing::warn!(
+            publishes = origin::messages(&origins),
+            ?why,
+            "publishes are abandoned"
+        );
         origin::tell(&node, &origins, |_| Verdict::Rejected);
     }
 

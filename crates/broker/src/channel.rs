@@ -6,7 +6,9 @@
 
 mod chosen;
 mod consume;
+mod precedent;
 mod publish;
+mod run;
 mod settle;
 mod topology;
 mod transaction;
@@ -45,6 +47,10 @@ pub struct Channel {
     mode: ChannelMode,
     access: Access,
     routes: RouteCache,
+    /// None before the first publish.
+    precedent: Option<Box<precedent::Precedent>>,
+    /// Messages for a group of this turn.
+    run: run::Run,
     /// When something was published first in this turn.
     turn_time: Option<Timestamp>,
     /// Messages for transient queues of this turn.
@@ -80,6 +86,8 @@ impl Channel {
             mode: ChannelMode::Plain,
             access,
             routes: RouteCache::default(),
+            precedent: None,
+            run: run::Run::default(),
             turn_time: None,
             inline: InlineTurn::default(),
             settles: Vec::new(),
@@ -107,7 +115,15 @@ impl Channel {
     /// them, and it gets deliveries without its settlements.
     pub fn can_wait(&self) -> bool {
         let may_settle_later = self.settles.is_empty() || self.has_room_in_hand();
-        !self.sending.is_empty() && self.holder.unconfirmed() > 0 && may_settle_later
+        !self.sending.is_empty() && self.unconfirmed() > 0 && may_settle_later
+    }
+
+    /// Publishes that wait for a confirm.
+    pub fn unconfirmed(&self) -> u64 {
+        match self.mode {
+            ChannelMode::Confirm => self.holder.unconfirmed() + u64::from(self.run.count()),
+            _ => 0,
+        }
     }
 
     /// Whether the channel's consumers may get half of their prefetch and more before anything is settled.
@@ -121,6 +137,7 @@ impl Channel {
     /// read were handled.
     pub fn end_turn(&mut self) {
         self.turn_time = None;
+        self.end_run();
         self.inline.end(&self.node);
         self.flush_settles();
         self.sending.flush(&self.holder);
@@ -157,6 +174,7 @@ impl Channel {
     /// The channel is transactional.
     // amqp: confirm.select; rabbitmq: a second one is answered again.
     pub fn confirm_select(&mut self) -> Result<(), Refusal> {
+        self.end_run();
         self.mode.select_confirm()?;
         self.holder.facts.confirm.store(true, Ordering::Relaxed);
         Ok(())

@@ -163,7 +163,12 @@ impl LoadedBlob {
 
     /// The parts; `None` when the stored bytes are damaged.
     pub(crate) fn blob(&self) -> Option<Blob<'_>> {
-        Blob::parse(self.owner.get(self.at..self.at + self.len)?)
+        Blob::parse(self.slice()?)
+    }
+
+    /// The blob's bytes where they lie.
+    pub(crate) fn slice(&self) -> Option<&[u8]> {
+        self.owner.get(self.at..self.at + self.len)
     }
 
     /// The blob's bytes alone, sharing memory with their owner.

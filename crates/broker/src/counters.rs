@@ -38,15 +38,21 @@ pub struct MessageCounts {
 }
 
 impl Counters {
+    pub(crate) fn acked(&self, messages: u64) {
+        if messages > 0 {
+            self.acked.fetch_add(messages, Ordering::Relaxed);
+        }
+    }
+
+    /// Acks are too many to be counted one by one.
     pub(crate) fn forgotten(&self, why: Gone) {
         let counter = match why {
-            Gone::Acked => &self.acked,
             Gone::Discarded => &self.discarded,
             Gone::Expired => &self.expired,
             Gone::MaxLength => &self.dropped_at_max_length,
             Gone::DeliveryLimit => &self.dropped_at_delivery_limit,
             Gone::Purged => &self.purged,
-            Gone::DeadLettered | Gone::DeadLetterDropped => return,
+            Gone::Acked | Gone::DeadLettered | Gone::DeadLetterDropped => return,
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use amqp::{Properties, PropertiesBuilder, Value};
 use broker_core::queue::{ConsumerId, Delivery, Effect, EntryId, Pause};
 use broker_core::settings::QueueKind;
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::content::{Content, LoadedBlob};
@@ -21,8 +20,7 @@ use crate::record::Blob;
 /// A delivery with its bytes at hand.
 struct Ready<'a> {
     delivery: &'a Delivery<Content>,
-    blob: Blob<'a>,
-    owner: &'a Bytes,
+    message: MessageView<'a>,
     /// The property block where the broker had to add its counters.
     properties: Option<Vec<u8>>,
 }
@@ -30,11 +28,11 @@ struct Ready<'a> {
 impl Ready<'_> {
     fn view(&self) -> MessageView<'_> {
         MessageView {
-            exchange: self.blob.exchange,
-            routing_key: self.blob.routing_key,
-            properties: self.properties.as_deref().unwrap_or(self.blob.properties),
-            body: self.blob.body,
-            owner: self.owner,
+            properties: self
+                .properties
+                .as_deref()
+                .unwrap_or(self.message.properties),
+            ..self.message
         }
     }
 }
@@ -48,27 +46,28 @@ pub(crate) fn deliver(
     effects: &[Effect<Content>],
     copies: &mut Vec<TraceCopy>,
 ) -> Vec<Unreadable> {
-    let deliveries: SmallVec<[&Delivery<Content>; 32]> = effects
-        .iter()
-        .filter_map(|effect| match effect {
-            Effect::Deliver(delivery) => Some(delivery),
-            _ => None,
-        })
-        .collect();
+    let deliveries = effects.iter().filter_map(|effect| match effect {
+        Effect::Deliver(delivery) => Some(delivery),
+        _ => None,
+    });
+    let count = deliveries.clone().count();
     let mut unreadable = Vec::new();
-    if deliveries.is_empty() {
+    if count == 0 {
         return unreadable;
     }
-    let read = read_stored(queue, node, state, &deliveries);
-    let mut ready: SmallVec<[Ready<'_>; 32]> = SmallVec::with_capacity(deliveries.len());
-    for (delivery, read) in deliveries.iter().zip(&read) {
-        match prepare(queue, delivery, read) {
+    let read = read_stored(queue, node, state, deliveries.clone());
+    let mut read = read.iter();
+    let mut ready = Vec::with_capacity(count);
+    let mut names = ("", "");
+    for delivery in deliveries {
+        match prepare(queue, delivery, &mut read, names) {
             Some(found) => {
+                names = (found.message.exchange, found.message.routing_key);
                 let Delivery {
                     no_ack,
                     redelivered,
                     ..
-                } = **delivery;
+                } = *delivery;
                 state.traffic.delivered(no_ack, redelivered);
                 ready.push(found);
             }
@@ -110,43 +109,45 @@ fn keep_taken(queue: &Queue, node: &Node, run: &[Ready<'_>]) {
     }
 }
 
-/// Reads what lies in segments; `None` for what is in memory or cannot be read.
-fn read_stored(
+/// Reads those that lie in segments, in their order; `None` for one that cannot be read.
+fn read_stored<'a>(
     queue: &Queue,
     node: &Node,
     state: &mut QueueState,
-    deliveries: &[&Delivery<Content>],
-) -> SmallVec<[Option<LoadedBlob>; 32]> {
+    deliveries: impl Iterator<Item = &'a Delivery<Content>>,
+) -> Vec<Option<LoadedBlob>> {
     deliveries
-        .iter()
-        .map(|delivery| {
-            let (tier, location) = delivery.content.place()?;
+        .filter_map(|delivery| delivery.content.place())
+        .map(|(tier, location)| {
             let ahead = state.read_ahead.get_or_insert_default();
             node.read_ahead(queue.store(), tier, location, ahead.of(tier))
         })
         .collect()
 }
 
+/// One that is not in memory is the next of those that were `read`. `names` are exchange and key of the one before.
+#[inline(always)]
 fn prepare<'a>(
     queue: &Queue,
     delivery: &'a Delivery<Content>,
-    read: &'a Option<LoadedBlob>,
+    read: &mut impl Iterator<Item = &'a Option<LoadedBlob>>,
+    names: (&'a str, &'a str),
 ) -> Option<Ready<'a>> {
-    let found = match (&delivery.content, read) {
-        (Content::Resident { batch, at, len }, _) => batch
-            .bytes
-            .get(*at as usize..(*at + *len) as usize)
-            .and_then(Blob::parse)
-            .map(|blob| (blob, &batch.bytes)),
-        (_, Some(read)) => read.blob().map(|blob| (blob, read.owner())),
-        (_, None) => None,
+    let (bytes, owner) = match &delivery.content {
+        Content::Resident { batch, at, len } => (
+            batch.bytes.get(*at as usize..(*at + *len) as usize)?,
+            &batch.bytes,
+        ),
+        Content::Stored(_) | Content::Paged(_) => {
+            let read = read.next()?.as_ref()?;
+            (read.slice()?, read.owner())
+        }
     };
-    let (blob, owner) = found?;
+    let blob = Blob::parse_expecting(bytes, names)?;
     let properties = shown_properties(queue.kind, delivery, &blob);
     Some(Ready {
         delivery,
-        blob,
-        owner,
+        message: blob.view(owner),
         properties,
     })
 }
@@ -165,6 +166,7 @@ pub(crate) fn without_blind_copies(properties: Properties<'_>) -> Option<Vec<u8>
 /// The property block as the consumer sees it, where it differs from the stored one: without
 /// blind copies, and with the counters that quorum queues add to redeliveries.
 // rabbitmq: x-delivery-count and x-acquired-count are present on redeliveries only.
+#[inline]
 pub(crate) fn shown_properties(
     kind: QueueKind,
     delivery: &Delivery<Content>,
@@ -174,9 +176,23 @@ pub(crate) fn shown_properties(
     if !counts && !blob.has_bcc {
         return None;
     }
-    let properties = Properties::trusted(blob.properties);
+    edited_properties(
+        delivery,
+        Properties::trusted(blob.properties),
+        blob.has_bcc,
+        counts,
+    )
+}
+
+#[inline(never)]
+fn edited_properties(
+    delivery: &Delivery<Content>,
+    properties: Properties<'_>,
+    has_bcc: bool,
+    counts: bool,
+) -> Option<Vec<u8>> {
     let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
-        if blob.has_bcc {
+        if has_bcc {
             headers.remove(BLIND_COPIES);
         }
         if counts {
@@ -203,7 +219,8 @@ fn hand_over(queue: &Arc<Queue>, state: &mut QueueState, holder: &Arc<Holder>, r
         return;
     }
     deliveries.touch(queue.id);
-    let mut out: SmallVec<[Outgoing<'_>; 32]> = SmallVec::with_capacity(run.len());
+    let is_guest = holder.session.is_guest();
+    let mut out = Vec::with_capacity(run.len());
     let mut last: Option<(ConsumerId, &str)> = None;
     let mut had_places = 0;
     let mut traffic = QueueTraffic::default();
@@ -222,7 +239,7 @@ fn hand_over(queue: &Arc<Queue>, state: &mut QueueState, holder: &Arc<Holder>, r
         };
         last = Some((consumer, tag));
         traffic.delivered(ready.delivery.no_ack, ready.delivery.redelivered);
-        let delivery_tag = if holder.session.is_guest() {
+        let delivery_tag = if is_guest {
             // Its own node gives the tag, and keeps it.
             ready.delivery.entry.0
         } else if ready.delivery.no_ack {

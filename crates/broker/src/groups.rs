@@ -123,6 +123,24 @@ pub(crate) struct Publication<'a> {
     pub(crate) logged: bool,
 }
 
+/// Messages for queues of one group, written as commands already.
+#[derive(Default)]
+pub(crate) struct Publications {
+    pub(crate) group: u32,
+    pub(crate) commands: Vec<u8>,
+    pub(crate) count: u32,
+    /// Bytes of the messages among those of the commands.
+    pub(crate) blob_bytes: usize,
+    /// Whether any must survive a restart.
+    pub(crate) logged: bool,
+}
+
+/// Whether a message needs the disk. The local lane's classic queues keep persistent messages only; a transient one
+/// goes the same way for its order.
+pub(crate) fn is_logged(group: u32, meta: &EntryMeta) -> bool {
+    group != LOCAL_LANE || meta.persistent
+}
+
 /// The staging of a group, whose refused publishes are told as rejected.
 pub(crate) fn staging_of(
     node: &Weak<Node>,
@@ -130,7 +148,7 @@ pub(crate) fn staging_of(
 ) -> Arc<Staging<Origin>> {
     let refusing = node.clone();
     Staging::new(group, move |batch, why| {
-        let waiting = batch.contexts.len();
+        let waiting = origin::messages(&batch.contexts);
         tracing::error!(waiting, why, "a batch is refused by its group");
         if let Some(node) = refusing.upgrade() {
             let bytes = crate::replication::message_bytes(&batch.payload);
@@ -198,6 +216,22 @@ impl Groups {
         });
     }
 
+    /// Stages publishes that a channel has gathered. Ends of messages ride along where the disk is needed anyway.
+    pub(crate) fn publish_run(&self, pressure: &Pressure, run: &Publications, origin: Origin) {
+        self.with(run.group, |group| {
+            pressure.add(run.blob_bytes);
+            let settles = run.logged.then(|| group.settles.lock());
+            let mut staged = group.staging.begin();
+            if let Some(mut settles) = settles {
+                settles.ride_along(&mut staged);
+            }
+            staged.commands(run.count as usize, run.logged, Some(origin), |batch| {
+                begin(batch);
+                batch.extend_from_slice(&run.commands);
+            });
+        });
+    }
+
     /// The entries are gone for good.
     pub(crate) fn forget(&self, group: u32, queue: QueueId, entries: &[EntryId]) {
         self.with(group, |group| {
@@ -236,11 +270,7 @@ impl Groups {
     /// landed, all of it is durable.
     pub(crate) fn barrier(&self, group: u32, pressure: &Pressure, holder: &Arc<Holder>) {
         holder.session.departed(1);
-        let origin = Origin::Channel {
-            holder: holder.clone(),
-            number: None,
-        };
-        self.mark(group, pressure, origin);
+        self.mark(group, pressure, Origin::publish(holder, None, None));
     }
 
     /// Stages what waits for a ride, and behind it a word for somebody who wants to know when it has landed.

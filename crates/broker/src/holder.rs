@@ -130,6 +130,11 @@ impl Holder {
         self.confirms.lock().confirms.publish(verdicts)
     }
 
+    /// Numbers so many publishes that wait for one verdict each; answers the first number.
+    pub(crate) fn number_run(&self, count: u32) -> u64 {
+        self.confirms.lock().confirms.publish_run(count.into(), 1)
+    }
+
     /// What passed through the channel.
     pub(crate) fn traffic_counts(&self) -> TrafficCounts {
         let taken = self.deliveries.lock().taken.total();
@@ -234,20 +239,21 @@ impl Holder {
         }
     }
 
-    /// Takes the deliveries that an ack, nack or reject names. Those that are `leaving` count as in hand until
+    /// Takes the deliveries that acks, nacks or rejects name, up to the first that fails. Those that are `leaving` count as in hand until
     /// [`Deliveries::left`].
     pub(crate) fn take(
         &self,
-        (tag, multiple): (u64, bool),
+        mut tags: impl Iterator<Item = (u64, bool)>,
         leaving: bool,
         out: &mut Resolved<QueueId>,
     ) -> Result<(), Refusal> {
         let mut deliveries = self.deliveries.lock();
-        deliveries.unacked.settle(tag, multiple, out)?;
+        let taken =
+            tags.try_for_each(|(tag, multiple)| deliveries.unacked.settle(tag, multiple, out));
         if leaving {
             deliveries.leaving.extend_from_slice(out.items());
         }
         deliveries.tell();
-        Ok(())
+        taken
     }
 }

@@ -32,6 +32,7 @@ mod holder;
 mod import;
 mod ledger;
 mod leftovers;
+mod long_work;
 mod maintenance;
 mod metadata_store;
 mod node;

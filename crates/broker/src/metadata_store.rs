@@ -14,7 +14,6 @@ use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -66,7 +65,6 @@ pub(crate) struct MetadataStore {
     asker: Option<u64>,
     asked: Mutex<HashMap<u64, Asked>>,
     node: Weak<Node>,
-    runtime: Option<Handle>,
 }
 
 struct State {
@@ -105,7 +103,6 @@ impl MetadataStore {
             asker,
             asked: Mutex::default(),
             node,
-            runtime: Handle::try_current().ok(),
         }
     }
 
@@ -167,7 +164,7 @@ impl MetadataStore {
         self.asked.lock().insert(ticket, asked);
         let staging = staging.clone();
         let asker = self.asker.unwrap_or_default();
-        let Some(runtime) = &self.runtime else {
+        let Some(runtime) = self.node.upgrade().and_then(|node| node.runtime.clone()) else {
             return;
         };
         let me = self.node.clone();

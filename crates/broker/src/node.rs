@@ -17,6 +17,7 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 use storage::{Location, Run, Storage, StoreId, Tier};
+use tokio::runtime::Handle;
 
 use crate::ages::Ages;
 use crate::content::{Content, LoadedBlob};
@@ -33,6 +34,7 @@ use crate::groups::{Groups, staging_of};
 use crate::histories::Histories;
 use crate::holder::Holder;
 use crate::leftovers::Leftovers;
+use crate::long_work;
 use crate::maintenance::Maintenance;
 use crate::metadata_store::{Answered, MetadataStore};
 use crate::observe::deaths::DeathLog;
@@ -95,6 +97,8 @@ pub(crate) struct Node {
     /// Queues with lower numbers were heard of on this node; they are there or were deleted.
     pub(crate) queues_heard_of: AtomicU64,
     ids: AtomicU64,
+    /// For threads that are none of its own.
+    pub(crate) runtime: Option<Handle>,
 }
 
 impl Node {
@@ -141,6 +145,7 @@ impl Node {
             replication,
             queues_heard_of: AtomicU64::new(0),
             ids: AtomicU64::new(first_id),
+            runtime: Handle::try_current().ok(),
         }
     }
 
@@ -361,7 +366,7 @@ impl Node {
             let traffic = queue.with_state(|state| state.traffic);
             self.traffic.queue_deleted(queue.kind, traffic);
         }
-        queue.close();
+        queue.close(self);
         queue.gate.close(self, &queue);
         match queue.lane {
             Lane::Inline => self.storage.paged().drop_store(queue.store()),
@@ -390,7 +395,8 @@ impl Node {
     /// Ends the consumers and deliveries of a channel in all its queues. Queues that lose their
     /// last consumer by it are deleted when this returns.
     pub(crate) async fn detach(&self, holder: &Arc<Holder>, cause: ReturnCause) {
-        for gone in self.detach_now(holder, cause) {
+        let in_hand = holder.deliveries.lock().unacked.len() as u64;
+        for gone in long_work::in_place(in_hand, || self.detach_now(holder, cause)) {
             let _ = gone.await;
         }
     }

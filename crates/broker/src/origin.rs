@@ -18,11 +18,12 @@ use crate::signals::Signal;
 
 /// Who is told what became of a message.
 pub(crate) enum Origin {
-    /// A client's publish.
+    /// Publishes of a client, one behind the other.
     Channel {
         holder: Arc<Holder>,
-        /// The publish number on a confirming channel.
+        /// The publish number of the first, on a confirming channel.
         number: Option<u64>,
+        count: u32,
     },
     /// A publish of a transaction that is being committed.
     Commit {
@@ -62,8 +63,17 @@ impl Origin {
             None => Origin::Channel {
                 holder: holder.clone(),
                 number,
+                count: 1,
             },
             Some(receipt) => Origin::commit(holder, receipt),
+        }
+    }
+
+    /// How many messages it stands for.
+    fn messages(&self) -> usize {
+        match self {
+            Origin::Channel { count, .. } => *count as usize,
+            _ => 1,
         }
     }
 
@@ -80,7 +90,7 @@ impl Origin {
     pub(crate) fn departs(&self) {
         match self {
             Origin::Channel { holder, .. } | Origin::Commit { holder, .. } => {
-                holder.session.departed(1);
+                holder.session.departed(self.messages() as u64);
             }
             Origin::DeadLetter(_)
             | Origin::Away { .. }
@@ -155,20 +165,18 @@ impl DeadLetterReceipt {
     }
 }
 
+/// How many messages these origins stand for.
+pub(crate) fn messages(origins: &[Origin]) -> usize {
+    origins.iter().map(Origin::messages).sum()
+}
+
 /// Tells each origin its verdict; confirms of one channel leave together, after the last of them.
-/// `verdicts` has one element an origin, in the order of publishing.
+/// `verdict_of` is asked by the place of a message among all of them.
 pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -> Verdict) {
     let mut at = 0;
-    while at < origins.len() {
-        match &origins[at] {
-            Origin::Channel { holder, .. } => {
-                let run = origins[at..]
-                    .iter()
-                    .take_while(|origin| is_of(origin, holder))
-                    .count();
-                tell_channel(holder, &origins[at..at + run], at, &verdict_of);
-                at += run;
-            }
+    for run in origins.chunk_by(are_of_one_channel) {
+        match &run[0] {
+            Origin::Channel { holder, .. } => tell_channel(holder, run, at, &verdict_of),
             Origin::Commit { holder, receipt } => {
                 if verdict_of(at) == Verdict::Rejected {
                     receipt.refused.store(true, Ordering::Release);
@@ -177,15 +185,12 @@ pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -
                     answer_late(holder, receipt);
                 }
                 holder.session.landed(1);
-                at += 1;
             }
             Origin::DeadLetter(receipt) => {
                 receipt.verdict(node, verdict_of(at));
-                at += 1;
             }
             Origin::Away { receipt, place } => {
                 receipt.verdict(node, *place, verdict_of(at));
-                at += 1;
             }
             Origin::Mark {
                 from,
@@ -196,14 +201,13 @@ pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -
                 if verdict_of(at) == Verdict::Stored {
                     node.mark_landed(*from, *group, *mark, *falls);
                 }
-                at += 1;
             }
             Origin::Letter => {
                 node.letters.landed();
-                at += 1;
             }
-            Origin::Nobody => at += 1,
+            Origin::Nobody => {}
         }
+        at += messages(run);
     }
 }
 
@@ -224,8 +228,13 @@ fn answer_late(holder: &Holder, receipt: &CommitReceipt) {
     }
 }
 
-fn is_of(origin: &Origin, of: &Arc<Holder>) -> bool {
-    matches!(origin, Origin::Channel { holder, .. } if Arc::ptr_eq(holder, of))
+fn are_of_one_channel(one: &Origin, other: &Origin) -> bool {
+    match (one, other) {
+        (Origin::Channel { holder: one, .. }, Origin::Channel { holder: other, .. }) => {
+            Arc::ptr_eq(one, other)
+        }
+        _ => false,
+    }
 }
 
 /// Folds consecutive numbers with one verdict into ranges.
@@ -236,30 +245,34 @@ fn tell_channel(
     verdict_of: &impl Fn(usize) -> Verdict,
 ) {
     let mut open: Option<(u64, u64, Verdict)> = None;
-    for (offset, origin) in origins.iter().enumerate() {
+    let mut end = first;
+    for origin in origins {
+        let places = end..end + origin.messages();
+        end = places.end;
         let Origin::Channel {
-            number: Some(number),
+            number: Some(first_number),
             ..
         } = origin
         else {
             continue;
         };
-        let verdict = verdict_of(first + offset);
-        open = match open {
-            Some((from, to, same)) if same == verdict && *number == to + 1 => {
-                Some((from, *number, verdict))
-            }
-            previous => {
-                if let Some((from, to, verdict)) = previous {
-                    holder.confirmed(from..=to, verdict);
+        for (verdict, number) in places.map(verdict_of).zip(*first_number..) {
+            open = match open {
+                Some((from, to, same)) if same == verdict && number == to + 1 => {
+                    Some((from, number, verdict))
                 }
-                Some((*number, *number, verdict))
-            }
-        };
+                previous => {
+                    if let Some((from, to, verdict)) = previous {
+                        holder.confirmed(from..=to, verdict);
+                    }
+                    Some((number, number, verdict))
+                }
+            };
+        }
     }
     if let Some((from, to, verdict)) = open {
         holder.confirmed(from..=to, verdict);
         holder.send_confirms();
     }
-    holder.session.landed(origins.len() as u64);
+    holder.session.landed((end - first) as u64);
 }

@@ -106,6 +106,9 @@ pub trait Fillable: Send + Sync {
     /// Writes what waits without waiting for room; what is left goes to the writer.
     fn write_now(&self);
 
+    /// Whether so much waits that writing it takes a while.
+    fn is_bulky(&self) -> bool;
+
     /// Leaves all of it to the writer.
     fn wake_writer(&self);
 }
@@ -122,14 +125,14 @@ struct Turn;
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let filled = FILLED.take().unwrap_or_default();
-        let few = filled.len() <= WRITTEN_HERE_MAX;
-        for outbox in filled {
-            match few {
-                true => outbox.write_now(),
-                false => outbox.wake_writer(),
-            }
+        let mut filled = FILLED.take().unwrap_or_default();
+        if filled.len() > WRITTEN_HERE_MAX {
+            return filled.iter().for_each(|outbox| outbox.wake_writer());
         }
+        // A confirm lets its publisher go on while deliveries are being written.
+        let slight = filled.extract_if(.., |outbox| !outbox.is_bulky());
+        slight.for_each(|outbox| outbox.write_now());
+        filled.iter().for_each(|outbox| outbox.write_now());
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod asking;
 mod cold;
+mod emptying;
 mod logged;
 mod storm;
 mod succession;
@@ -620,21 +621,6 @@ impl Queue {
         entries.iter().filter(is_held).copied().collect()
     }
 
-    /// Removes what is ready; answers how many messages.
-    pub(crate) fn purge(self: &Arc<Self>, node: &Node, after: &mut After) -> u64 {
-        let mut purged = 0;
-        loop {
-            let mut slice = 0;
-            self.act(node, after, |machine, _, effects| {
-                slice = machine.purge(DISPATCH_SLICE as u32, effects);
-            });
-            purged += u64::from(slice);
-            if slice < DISPATCH_SLICE as u32 {
-                return purged;
-            }
-        }
-    }
-
     /// The queue was declared again or asked for a message: it is in use. Answers whether it stays.
     pub(crate) fn touch(&self) -> bool {
         let (now, mut state) = (clock::now(), self.state.lock());
@@ -667,34 +653,6 @@ impl Queue {
             }
         });
         node.carry_out(self, after);
-    }
-
-    /// Ends the queue. Its consumers are told; answers the ready messages that die with it.
-    pub(crate) fn close(&self) -> u64 {
-        let mut state = self.state.lock();
-        state.deleted = true;
-        let ready = state.machine.counts().ready;
-        let consumers: Vec<(HolderId, ConsumerTag)> = state
-            .machine
-            .consumers()
-            .map(|view| (view.consumer.holder, view.consumer.tag.clone()))
-            .collect();
-        let holders = std::mem::take(&mut state.holders);
-        state.tags.clear();
-        state.consumer_arguments = None;
-        let QueueState {
-            machine, memory, ..
-        } = &mut *state;
-        memory.end(machine.live_from(EntryId(0)).map(|entry| entry.content));
-        state.machine =
-            QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
-        drop(state);
-        for (holder, tag) in consumers {
-            if let Some(holder) = holders.get(&holder) {
-                holder.consumer_cancelled(&tag);
-            }
-        }
-        ready
     }
 
     /// Dispatches while there is credit, and carries out what the machine wants.
@@ -782,9 +740,12 @@ impl Queue {
         self.withdraw_late(state, &effects);
         let unreadable = deliver::deliver(self, node, state, &effects, &mut after.trace_copies);
         after.timed_out.extend(events);
-        for effect in effects.drain(..) {
+        let acked_before = state.traffic.ack;
+        for effect in &mut effects {
             self.perform_one(node, state, effect, after);
         }
+        effects.clear();
+        node.counters.acked(state.traffic.ack - acked_before);
         // Keeps the capacity.
         state.effects = effects;
         if state.ledger.wants_joining() {
@@ -797,16 +758,20 @@ impl Queue {
         &self,
         node: &Node,
         state: &mut QueueState,
-        effect: Effect<Content>,
+        effect: &mut Effect<Content>,
         after: &mut After,
     ) {
-        match effect {
+        match *effect {
             // They have left already.
             Effect::Deliver(_) => {}
-            Effect::Refused { id, content, why } => {
-                state.memory.refused(id, &content);
+            Effect::Refused {
+                id,
+                ref content,
+                why,
+            } => {
+                state.memory.refused(id, content);
                 if why == RefusedBecause::Overflow {
-                    self.ended(node, state, id, &content);
+                    self.ended(node, state, id, content);
                     if let Some(messages) =
                         state.refusals.get_or_insert_default().add(clock::now(), 1)
                     {
@@ -815,8 +780,12 @@ impl Queue {
                 }
                 after.refused.push(id);
             }
-            Effect::Forget { id, content, why } => {
-                state.memory.leaves(&content);
+            Effect::Forget {
+                id,
+                ref content,
+                why,
+            } => {
+                state.memory.leaves(content);
                 node.counters.forgotten(why);
                 state.traffic.ack += u64::from(why == Gone::Acked);
                 if let Some(reason) = death_of(why) {
@@ -825,25 +794,25 @@ impl Queue {
                 if why == Gone::DeadLettered && self.holds_for.is_none() {
                     node.traffic.dead_letter_confirmed(self.kind);
                 }
-                self.ended(node, state, id, &content);
+                self.ended(node, state, id, content);
             }
             Effect::DeadLetter {
                 id,
-                content,
+                ref content,
                 reason,
                 delivery_count,
                 acquired_count,
                 kept,
-                past,
+                ref mut past,
             } => {
                 let letter = Letter {
                     id,
-                    content,
+                    content: content.clone(),
                     reason,
                     delivery_count,
                     acquired_count,
                     kept,
-                    past,
+                    past: past.take(),
                 };
                 self.send_letter(node, state, letter, after);
             }
@@ -860,9 +829,9 @@ impl Queue {
             Effect::PoisonLoop {
                 id,
                 holder,
-                consumer,
+                ref mut consumer,
                 returns,
-            } => self.poison_loop(node, state, id, (holder, consumer), returns),
+            } => self.poison_loop(node, state, id, (holder, consumer.take()), returns),
             Effect::Returned {
                 id,
                 delivery_count,

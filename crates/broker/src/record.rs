@@ -17,7 +17,7 @@
 
 use amqp::Properties;
 use broker_core::{Timestamp, dead_letter};
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 
 use crate::outbox::MessageView;
 use crate::standing::{COUNTED_BYTES, Counted, Standing};
@@ -30,6 +30,9 @@ const FORGET: u8 = 2;
 const RETURNED: u8 = 3;
 const HANDED_OUT: u8 = 4;
 const STANDS: u8 = 5;
+
+/// The meta of a publish and the number of its targets.
+const PUBLISH_HEAD_BYTES: usize = 28;
 
 const PERSISTENT: u8 = 1;
 const HAS_PRIORITY: u8 = 2;
@@ -98,6 +101,7 @@ impl NewMessage<'_> {
 }
 
 /// Appends the blob: the one copy of the message's bytes.
+#[inline]
 pub(crate) fn put_blob(out: &mut Vec<u8>, message: &NewMessage<'_>) {
     let mut flags = 0;
     if message.dead_lettered {
@@ -121,7 +125,9 @@ pub(crate) fn put_blob(out: &mut Vec<u8>, message: &NewMessage<'_>) {
 fn put_short(out: &mut Vec<u8>, text: &str) {
     let bytes = &text.as_bytes()[..text.len().min(255)];
     out.push(bytes.len() as u8);
-    out.extend_from_slice(bytes);
+    if !bytes.is_empty() {
+        out.extend_from_slice(bytes);
+    }
 }
 
 /// Appends a publish command.
@@ -131,8 +137,7 @@ pub(crate) fn put_publish(
     targets: impl ExactSizeIterator<Item = u64>,
     message: &NewMessage<'_>,
 ) {
-    out.reserve(1 + 26 + 2 + 8 * targets.len() + 4 + message.blob_len());
-    out.push(PUBLISH);
+    out.reserve(1 + PUBLISH_HEAD_BYTES + 8 * targets.len() + 4 + message.blob_len());
     let mut flags = 0;
     if meta.persistent {
         flags |= PERSISTENT;
@@ -140,13 +145,17 @@ pub(crate) fn put_publish(
     if meta.priority.is_some() {
         flags |= HAS_PRIORITY;
     }
-    out.push(flags);
-    out.push(meta.priority.unwrap_or(0));
-    out.extend_from_slice(&meta.published_at.0.to_le_bytes());
-    out.extend_from_slice(&meta.expires_at.map_or(0, |at| at.0).to_le_bytes());
-    out.extend_from_slice(&meta.delivery_count.to_le_bytes());
-    out.extend_from_slice(&meta.acquired_count.to_le_bytes());
-    out.extend_from_slice(&(targets.len() as u16).to_le_bytes());
+    // Put together first: each piece that is appended asks for room.
+    let mut head = [PUBLISH; 1 + PUBLISH_HEAD_BYTES];
+    let mut rest = &mut head[1..];
+    rest.put_u8(flags);
+    rest.put_u8(meta.priority.unwrap_or(0));
+    rest.put_u64_le(meta.published_at.0);
+    rest.put_u64_le(meta.expires_at.map_or(0, |at| at.0));
+    rest.put_u32_le(meta.delivery_count);
+    rest.put_u32_le(meta.acquired_count);
+    rest.put_u16_le(targets.len() as u16);
+    out.extend_from_slice(&head);
     for queue in targets {
         out.extend_from_slice(&queue.to_le_bytes());
     }
@@ -251,26 +260,14 @@ impl<'a> Commands<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], BatchFault> {
-        let end = self
-            .at
-            .checked_add(len)
-            .ok_or(BatchFault::Truncated(self.at))?;
-        let slice = self
-            .batch
-            .get(self.at..end)
-            .ok_or(BatchFault::Truncated(self.at))?;
-        self.at = end;
+        let rest = self.batch.get(self.at..).unwrap_or_default();
+        let slice = rest.get(..len).ok_or(BatchFault::Truncated(self.at))?;
+        self.at += len;
         Ok(slice)
     }
 
     fn u8(&mut self) -> Result<u8, BatchFault> {
         Ok(self.take(1)?[0])
-    }
-
-    fn u16(&mut self) -> Result<u16, BatchFault> {
-        Ok(u16::from_le_bytes(
-            self.take(2)?.try_into().expect("took two octets"),
-        ))
     }
 
     fn u32(&mut self) -> Result<u32, BatchFault> {
@@ -285,20 +282,21 @@ impl<'a> Commands<'a> {
         ))
     }
 
+    #[inline(always)]
     fn publish(&mut self) -> Result<Command<'a>, BatchFault> {
-        let flags = self.u8()?;
-        let priority = self.u8()?;
-        let published_at = Timestamp(self.u64()?);
-        let expires_at = self.u64()?;
+        let mut head = self.take(PUBLISH_HEAD_BYTES)?;
+        let (flags, priority) = (head.get_u8(), head.get_u8());
+        let published_at = Timestamp(head.get_u64_le());
+        let expires_at = head.get_u64_le();
         let meta = EntryMeta {
             persistent: flags & PERSISTENT != 0,
             priority: (flags & HAS_PRIORITY != 0).then_some(priority),
             published_at,
             expires_at: (expires_at != 0).then_some(Timestamp(expires_at)),
-            delivery_count: self.u32()?,
-            acquired_count: self.u32()?,
+            delivery_count: head.get_u32_le(),
+            acquired_count: head.get_u32_le(),
         };
-        let targets = usize::from(self.u16()?);
+        let targets = usize::from(head.get_u16_le());
         let targets = Ids(self.take(8 * targets)?);
         let blob_len = self.u32()?;
         let blob_at = self.at as u32;
@@ -311,6 +309,7 @@ impl<'a> Commands<'a> {
         })
     }
 
+    #[inline(always)]
     fn command(&mut self) -> Result<Command<'a>, BatchFault> {
         let at = self.at;
         match self.u8()? {
@@ -351,6 +350,7 @@ impl<'a> Commands<'a> {
 impl<'a> Iterator for Commands<'a> {
     type Item = Result<Command<'a>, BatchFault>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.at >= self.batch.len() {
             return None;
@@ -384,9 +384,15 @@ pub(crate) fn is_dead_letter(blob: &[u8]) -> bool {
 impl<'a> Blob<'a> {
     /// Finds the parts; `None` when the bytes are no blob.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
+        Self::parse_expecting(bytes, ("", ""))
+    }
+
+    /// As `parse`, and sooner if exchange and routing key are these, which are text already.
+    #[inline(always)]
+    pub(crate) fn parse_expecting(bytes: &'a [u8], names: (&'a str, &'a str)) -> Option<Self> {
         let (&flags, rest) = bytes.split_first()?;
-        let (exchange, rest) = short(rest)?;
-        let (routing_key, rest) = short(rest)?;
+        let (exchange, rest) = short(rest, names.0)?;
+        let (routing_key, rest) = short(rest, names.1)?;
         let (len, rest) = rest.split_first_chunk::<4>()?;
         let (properties, body) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
         let dead_lettered = flags & BLOB_DEAD_LETTERED != 0;
@@ -421,7 +427,7 @@ impl<'a> Blob<'a> {
     }
 
     /// The message as it leaves; `owner` is what the blob lies in.
-    pub(crate) fn view<'b>(&'b self, owner: &'b Bytes) -> MessageView<'b> {
+    pub(crate) fn view(&self, owner: &'a Bytes) -> MessageView<'a> {
         MessageView {
             exchange: self.exchange,
             routing_key: self.routing_key,
@@ -432,9 +438,15 @@ impl<'a> Blob<'a> {
     }
 }
 
-fn short(bytes: &[u8]) -> Option<(&str, &[u8])> {
+#[inline]
+fn short<'a>(bytes: &'a [u8], expected: &'a str) -> Option<(&'a str, &'a [u8])> {
     let (text, rest) = short_bytes(bytes)?;
-    Some((std::str::from_utf8(text).ok()?, rest))
+    let text = match text {
+        [] => "",
+        _ if text == expected.as_bytes() => expected,
+        _ => std::str::from_utf8(text).ok()?,
+    };
+    Some((text, rest))
 }
 
 fn short_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use crate::clock;
 use crate::content::Batch;
 use crate::flow::gate::Load;
-use crate::groups::{LOCAL_LANE, Publication};
+use crate::groups::{self, Publication};
 use crate::node::Node;
 use crate::observe::exchange::ExchangeTraffic;
 use crate::origin::{self, Origin};
@@ -130,6 +130,16 @@ impl Route {
         self.inline.is_empty() && self.groups.is_empty() && self.delays.is_empty()
     }
 
+    /// The group and its queues, if a message goes nowhere else.
+    pub(crate) fn sole_group(&self) -> Option<(u32, &[u64])> {
+        match &self.groups[..] {
+            [(group, queues)] if self.inline.is_empty() && self.delays.is_empty() => {
+                Some((*group, queues))
+            }
+            _ => None,
+        }
+    }
+
     /// How many verdicts a publish on this route waits for.
     pub(crate) fn verdicts(&self) -> u32 {
         let (groups, stores) = (self.groups.len() as u32, self.delays.len() as u32);
@@ -164,14 +174,11 @@ impl Route {
         origin: &mut impl FnMut() -> Origin,
     ) {
         for (group, queues) in &self.groups {
-            // The local lane's classic queues keep persistent messages only; a transient one goes
-            // the same way for its order, but needs no disk.
-            let logged = *group != LOCAL_LANE || meta.persistent;
             let publication = Publication {
                 queues,
                 meta,
                 message,
-                logged,
+                logged: groups::is_logged(*group, meta),
             };
             node.groups
                 .publish(*group, &node.pressure, &publication, origin());

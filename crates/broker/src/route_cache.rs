@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use amqp::Properties;
-use broker_core::router::{LazyMessage, MessageView as _, RouteRequest, Routed, carbon_copy_keys};
+use broker_core::router::{
+    LazyMessage, MessageView as _, RouteRequest, Routed, carbon_copy_keys, has_carbon_copies,
+};
 use broker_core::{ExchangeName, Refusal, VhostName};
 use smallvec::SmallVec;
 
@@ -19,8 +21,8 @@ pub(crate) struct RouteCache {
     version: u64,
     by_exchange: HashMap<Box<str>, HashMap<Box<str>, Arc<Route>>>,
     count: usize,
-    /// Most publishers use one exchange and key.
-    last: Option<(Box<str>, Box<str>, Arc<Route>)>,
+    /// The last one that was found in the table or put there.
+    last: Option<Arc<Route>>,
     last_counters: Option<(Box<str>, Arc<ExchangeTraffic>)>,
     routed: Routed,
 }
@@ -40,7 +42,7 @@ impl RouteCache {
     ) -> Result<Arc<Route>, Refusal> {
         self.forget_if_outdated(node);
         let message = LazyMessage::new(properties);
-        let headers = properties.has_headers().then(|| message.headers());
+        let headers = has_carbon_copies(properties).then(|| message.headers());
         let extra_keys = match headers.flatten() {
             Some(headers) => carbon_copy_keys(headers),
             None => Ok(SmallVec::new()),
@@ -72,6 +74,13 @@ impl RouteCache {
             self.remember(exchange, routing_key, &route);
         }
         Ok(route)
+    }
+
+    /// Whether the route that was asked for last is that of all messages with its exchange and key.
+    pub(crate) fn is_remembered(&self, route: &Arc<Route>) -> bool {
+        self.last
+            .as_ref()
+            .is_some_and(|last| Arc::ptr_eq(last, route))
     }
 
     /// Exchanges that want to remember the message that was routed last. Allocates nothing when
@@ -122,14 +131,8 @@ impl RouteCache {
     }
 
     fn cached(&mut self, exchange: &str, routing_key: &str) -> Option<Arc<Route>> {
-        if let Some((last_exchange, last_key, route)) = &self.last
-            && is_same_name(last_key, routing_key)
-            && is_same_name(last_exchange, exchange)
-        {
-            return Some(route.clone());
-        }
         let route = self.by_exchange.get(exchange)?.get(routing_key)?.clone();
-        self.last = Some((exchange.into(), routing_key.into(), route.clone()));
+        self.last = Some(route.clone());
         Some(route)
     }
 
@@ -140,7 +143,7 @@ impl RouteCache {
         self.count += 1;
         let keys = self.by_exchange.entry(exchange.into()).or_default();
         keys.insert(routing_key.into(), route.clone());
-        self.last = Some((exchange.into(), routing_key.into(), route.clone()));
+        self.last = Some(route.clone());
     }
 }
 

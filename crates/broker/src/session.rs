@@ -173,10 +173,15 @@ impl SessionShared {
 
     /// How much longer a publish rate keeps the connection from being heard, and whose limit that
     /// is.
+    #[inline]
     pub(crate) fn pause(&self) -> Option<(Duration, Refusal)> {
-        if !self.is_paced.load(Ordering::Acquire) {
-            return None;
-        }
+        self.is_paced
+            .load(Ordering::Acquire)
+            .then(|| self.pause_left())?
+    }
+
+    #[cold]
+    fn pause_left(&self) -> Option<(Duration, Refusal)> {
         let mut paced = self.paced.lock();
         let left = paced.as_ref().and_then(Paced::left);
         if left.is_none() {
@@ -360,6 +365,11 @@ impl Session {
         ingest.sub(before.saturating_sub(after));
     }
 
+    /// Whether the client takes messages as well, or did.
+    pub fn consumes(&self) -> bool {
+        self.shared.flow.consumes()
+    }
+
     /// Whether a body that is being received must wait for memory.
     pub fn lacks_memory(&self) -> bool {
         let pool = self.node.flow.memory.pool();
@@ -368,6 +378,7 @@ impl Session {
 
     /// How long nothing more must be heard of the client, since it, or others of its user or vhost,
     /// published as much as a limit of them allows.
+    #[inline]
     pub fn pause(&self) -> Option<Duration> {
         self.shared.pause().map(|(left, _)| left)
     }

@@ -65,6 +65,8 @@ pub(crate) async fn run(timers: Arc<Timers>, node: Weak<Node>) {
             }
         }
         drop(alive);
+        // A queue with much to expire or to drop is due again at once, and sockets would never be looked at.
+        tokio::task::yield_now().await;
         let wait = timers.next().map_or(SLEEP_MAX, |at| {
             Duration::from_millis(at.since(clock::now()).0).min(SLEEP_MAX)
         });

@@ -47,7 +47,9 @@ impl fmt::Debug for Tag {
 /// Most entries, and octets of them, that the journal thread applies itself.
 const APPLIED_AT_ONCE_MAX: usize = 8;
 /// See [`APPLIED_AT_ONCE_MAX`].
-const APPLIED_AT_ONCE_BYTES_MAX: u64 = 16 << 10;
+const APPLIED_AT_ONCE_BYTES_MAX: u64 = 64 << 10;
+/// Octets of entries after which a turn ends: publishers hear of them and go on while the rest is applied.
+const TURN_BYTES: u64 = 32 << 10;
 
 enum Work {
     Committed {
@@ -250,9 +252,18 @@ impl Shard {
     fn run(&self, run_turn: RunTurn) {
         let mut work = Vec::new();
         while self.take(&mut work) {
-            run_turn(&mut || {
-                work.drain(..).for_each(Work::run);
-            });
+            let mut work = work.drain(..);
+            while work.len() > 0 {
+                run_turn(&mut || {
+                    let mut bytes = 0;
+                    while bytes < TURN_BYTES
+                        && let Some(next) = work.next()
+                    {
+                        bytes += next.bytes();
+                        next.run();
+                    }
+                });
+            }
         }
     }
 

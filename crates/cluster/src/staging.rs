@@ -141,8 +141,19 @@ impl<C: Send + 'static> AppliedObserver for Staging<C> {
 impl<C: Send + 'static> Staged<'_, C> {
     /// See `Staging::stage`. The length of the buffer on entry is the command's offset in the entry.
     pub fn command(&mut self, logged: bool, context: Option<C>, build: impl FnOnce(&mut Vec<u8>)) {
+        self.commands(1, logged, context, build);
+    }
+
+    /// As `command`, for so many that have one context together.
+    pub fn commands(
+        &mut self,
+        count: usize,
+        logged: bool,
+        context: Option<C>,
+        build: impl FnOnce(&mut Vec<u8>),
+    ) {
         if let Some(state) = self.state.as_mut() {
-            state.command(logged, context, build);
+            state.add(count, logged, context, build);
         }
     }
 }
@@ -168,7 +179,13 @@ impl Drop for Unfinished<'_> {
 }
 
 impl<C> State<C> {
-    fn command(&mut self, logged: bool, context: Option<C>, build: impl FnOnce(&mut Vec<u8>)) {
+    fn add(
+        &mut self,
+        count: usize,
+        logged: bool,
+        context: Option<C>,
+        build: impl FnOnce(&mut Vec<u8>),
+    ) {
         let mut unfinished = Unfinished {
             len: self.buffer.len(),
             buffer: &mut self.buffer,
@@ -177,7 +194,7 @@ impl<C> State<C> {
         unfinished.len = unfinished.buffer.len();
         drop(unfinished);
         self.contexts.extend(context);
-        self.commands += 1;
+        self.commands += count;
         self.logged |= logged;
         if self.buffer.len() >= BATCH_BYTES || self.commands >= BATCH_COMMANDS {
             let batch = self.cut();

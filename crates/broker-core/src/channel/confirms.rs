@@ -99,24 +99,30 @@ impl Confirms {
     /// Numbers a publish that goes to so many targets; with none it is done at once.
     // rabbitmq: confirm.select
     pub fn publish(&mut self, targets: u32) -> u64 {
-        let number = self.last_number + 1;
-        self.last_number = number;
-        self.open += 1;
+        self.publish_run(1, targets)
+    }
+
+    /// Numbers `count` publishes, at least one, each of which goes to so many targets. Answers the first number.
+    #[inline]
+    pub fn publish_run(&mut self, count: u64, targets: u32) -> u64 {
+        let (number, last) = (self.last_number + 1, self.last_number + count);
+        self.last_number = last;
+        self.open += count;
         if targets == 0 {
-            self.finish(number, number, Confirm::Ack);
+            self.finish(number, last, Confirm::Ack);
             return number;
         }
         if let Some(mut newest) = self.waiting.last_entry() {
             let run = newest.get_mut();
             if run.last + 1 == number && run.targets == targets && !run.rejected {
-                run.last = number;
+                run.last = last;
                 return number;
             }
         }
         self.waiting.insert(
             number,
             Waiting {
-                last: number,
+                last,
                 targets,
                 rejected: false,
             },

@@ -120,6 +120,13 @@ impl<K: Copy + Ord> Unacked<K> {
         multiple: bool,
         resolved: &mut Resolved<K>,
     ) -> Result<(), Refusal> {
+        let is_oldest =
+            |(first, slot): &mut (Unsettled<K>, Slot)| first.tag.0 == tag && *slot == Slot::Out;
+        if let Some((oldest, _)) = self.slots.pop_front_if(is_oldest) {
+            resolved.items.push(oldest);
+            self.tidy();
+            return Ok(());
+        }
         if multiple && tag == 0 {
             self.settle_front(self.slots.len(), resolved);
             return Ok(());
@@ -183,8 +190,21 @@ impl<K: Copy + Ord> Unacked<K> {
         self.tidy();
     }
 
-    /// Drops settled slots at the front, and all of them when they outnumber the others.
+    /// Lets memory follow what is out.
+    #[inline]
     fn tidy(&mut self) {
+        if self.settled > 0 {
+            self.drop_settled();
+        }
+        let capacity = self.slots.capacity();
+        if capacity > KEPT_SLOTS && self.slots.len() * 4 < capacity {
+            self.slots.shrink_to(KEPT_SLOTS.max(self.slots.len() * 2));
+        }
+    }
+
+    /// Those at the front, and all of them when they outnumber the others.
+    #[inline(never)]
+    fn drop_settled(&mut self) {
         while let Some((_, Slot::Settled)) = self.slots.front() {
             self.slots.pop_front();
             self.settled -= 1;
@@ -192,10 +212,6 @@ impl<K: Copy + Ord> Unacked<K> {
         if self.settled > KEPT_SLOTS && self.settled * 2 > self.slots.len() {
             self.slots.retain(|(_, slot)| *slot != Slot::Settled);
             self.settled = 0;
-        }
-        let capacity = self.slots.capacity();
-        if capacity > KEPT_SLOTS && self.slots.len() * 4 < capacity {
-            self.slots.shrink_to(KEPT_SLOTS.max(self.slots.len() * 2));
         }
     }
 

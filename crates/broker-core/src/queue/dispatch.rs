@@ -86,6 +86,7 @@ impl<C: Handle> QueueMachine<C> {
         self.insert(entry, level, expires_at);
     }
 
+    #[inline]
     pub(super) fn insert(&mut self, entry: Entry<C>, level: u8, expires_at: Option<Timestamp>) {
         let Entry {
             id,

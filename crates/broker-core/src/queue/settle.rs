@@ -113,7 +113,7 @@ impl<C: Handle> QueueMachine<C> {
     /// The usual end of a delivery, without a second look-up.
     fn ack(&mut self, holder: HolderId, id: EntryId, out: &mut Effects<C>) -> Option<()> {
         let spot = self.table.spot(id)?;
-        let State::Held(hold) = self.table.at(spot)?.1.state else {
+        let State::Held(hold) = self.table.at_mut(spot)?.1.state else {
             return None;
         };
         let at = self.holds.get(hold).lease;

@@ -276,7 +276,7 @@ impl<C: Handle> Table<C> {
     }
 
     /// Where the message of a place is, for the calls that directly follow.
-    #[inline]
+    #[inline(always)]
     pub(super) fn locate(&self, place: Place) -> Option<Spot> {
         let chunk = self.chunk_index(place.chunk())?;
         let cell = self.chunks[chunk].cell_index(place.slot())?;
@@ -290,13 +290,13 @@ impl<C: Handle> Table<C> {
     }
 
     /// The message of a spot, with its id.
-    #[inline]
+    #[inline(always)]
     pub(super) fn at_mut(&mut self, spot: Spot) -> Option<(EntryId, &mut Message<C>)> {
         self.chunks[spot.chunk].at_mut(spot.cell)
     }
 
     /// Removes the message of a spot.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, spot: Spot) -> Option<(EntryId, Message<C>)> {
         let chunk = &mut self.chunks[spot.chunk];
         let taken = chunk.take(spot.cell)?;
@@ -304,7 +304,11 @@ impl<C: Handle> Table<C> {
         if taken.1.persistent {
             self.persistent.sub(taken.1.bytes);
         }
-        if chunk.live < PACK_BELOW {
+        // Messages that leave the first chunk in their order will all have left soon.
+        let drains = |live| {
+            spot.chunk == 0 && live > 0 && spot.cell as u64 + 1 + u64::from(live) == CHUNK_LEN
+        };
+        if chunk.live < PACK_BELOW && !drains(chunk.live) {
             self.thin_out(spot.chunk);
         }
         Some(taken)
@@ -335,7 +339,7 @@ impl<C: Handle> Table<C> {
     // --- By id. ---
 
     /// Where a live message is, for the calls that directly follow.
-    #[inline]
+    #[inline(always)]
     pub(super) fn spot(&mut self, id: EntryId) -> Option<Spot> {
         let beside = Place(self.found.0 + 1);
         if let Some(chunk) = self.chunk_index(beside.chunk())

@@ -150,6 +150,12 @@ pub fn carbon_copy_keys(headers: &Table) -> Result<SmallVec<[&[u8]; 4]>> {
     Ok(keys)
 }
 
+/// Whether there is a `CC` or `BCC` header; the others are not decoded.
+pub fn has_carbon_copies(properties: Properties<'_>) -> bool {
+    let has = |name| properties.header(name).is_some();
+    properties.has_headers() && (has(CARBON_COPY) || has(BLIND_CARBON_COPY))
+}
+
 /// The keys of the `BCC` header alone, which nobody but the router may see.
 ///
 /// # Errors

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use amqp::{Properties, PropertiesBuilder};
 use broker_core::channel::{ChannelMode, Verdict};
+use broker_core::router::has_carbon_copies;
 use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
 use smallvec::SmallVec;
 
 use super::Channel;
+use super::precedent::Precedent;
+use super::run::RUN_BODY_BYTES_MAX;
 use crate::deliver;
 use crate::doors::Door;
 use crate::firehose::{self, TraceCopy};
@@ -49,19 +52,49 @@ impl Channel {
         if publish.immediate {
             return Err(Refusal::ImmediateNotSupported);
         }
-        let prepared = self.prepare(&publish)?;
+        let mut precedent = self.precedent.take().unwrap_or_default();
+        let judged = self.judge(&publish, &mut precedent);
+        let taken = judged.and_then(|()| self.take(&publish, &precedent.prepared));
+        self.precedent = Some(precedent);
+        taken
+    }
+
+    /// Makes the precedent one for this publish, if it is not.
+    fn judge(&mut self, publish: &Publish<'_>, precedent: &mut Precedent) -> Result<(), Refusal> {
+        // Both are asked before the route is: they may change in between.
+        let (is_cut_off, version) = (self.node.is_cut_off(), self.node.metadata.version());
+        if !is_cut_off && precedent.covers(publish, version) {
+            return self.access.check_size(publish.body.len());
+        }
+        let prepared = self.prepare(publish, is_cut_off)?;
+        let holds_for_others = !is_cut_off
+            && prepared.properties.is_none()
+            && self.routes.is_remembered(&prepared.route);
+        precedent.set(publish, prepared, holds_for_others.then_some(version));
+        Ok(())
+    }
+
+    /// Takes a publish that passed its checks.
+    fn take(&mut self, publish: &Publish<'_>, prepared: &Prepared) -> Result<(), Refusal> {
         self.access.charge(&self.holder.session, publish.body.len());
         if self
             .node
             .firehose
             .runs_in(&self.holder.session.options.vhost)
         {
-            self.tell_published(&publish, &prepared);
+            self.tell_published(publish, prepared);
         }
         if self.mode == ChannelMode::Tx {
-            return self.hold(&publish, prepared);
+            return self.hold(publish, prepared.clone());
         }
-        self.send(&publish, prepared, None);
+        match prepared.group_of_run(&self.node, publish.body.len()) {
+            Some(group) => {
+                self.count(publish, &prepared.route, false);
+                let meta = prepared.meta(self.turn_time());
+                self.add_to_run(group, &meta, &prepared.message(publish));
+            }
+            None => self.send(publish, prepared, None),
+        }
         Ok(())
     }
 
@@ -86,7 +119,8 @@ impl Channel {
     }
 
     /// Checks a publish and finds its route.
-    fn prepare(&mut self, publish: &Publish<'_>) -> Result<Prepared, Refusal> {
+    #[inline(never)]
+    fn prepare(&mut self, publish: &Publish<'_>, is_cut_off: bool) -> Result<Prepared, Refusal> {
         let properties = Properties::trusted(publish.properties);
         self.access.check_publish(
             &self.node,
@@ -96,8 +130,6 @@ impl Channel {
         )?;
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
-        // Asked before the route is: the node may catch up in between.
-        let is_cut_off = self.node.is_cut_off();
         let door = Door::of(publish.exchange);
         let is_reply = publish.exchange.is_empty()
             && ReplyName::of(publish.routing_key) == Some(ReplyName::Requester);
@@ -176,18 +208,11 @@ impl Channel {
     pub(super) fn send(
         &mut self,
         publish: &Publish<'_>,
-        prepared: Prepared,
+        prepared: &Prepared,
         receipt: Option<&Arc<CommitReceipt>>,
     ) {
-        let message = NewMessage {
-            exchange: publish.exchange,
-            routing_key: publish.routing_key,
-            properties: prepared.properties.as_deref().unwrap_or(publish.properties),
-            body: publish.body,
-            dead_lettered: false,
-            has_bcc: prepared.has_bcc,
-            keys_replaced: false,
-        };
+        self.end_run();
+        let message = prepared.message(publish);
         if prepared.is_unsure && self.mode != ChannelMode::Plain {
             return self.refuse_unsure(receipt);
         }
@@ -217,7 +242,7 @@ impl Channel {
         }
         if !route.is_free(&self.node, message.body.len()) {
             if !route.is_empty() {
-                return self.send_gated(publish, &prepared, &message, receipt);
+                return self.send_gated(publish, prepared, &message, receipt);
             }
             // rabbitmq: whoever publishes is blocked, wherever the message goes.
             self.node.flow.note_alarm(&self.holder.session);
@@ -355,6 +380,7 @@ impl Channel {
     }
 
     /// Counts a publish for the channel and for its exchange.
+    #[inline]
     fn count(&mut self, publish: &Publish<'_>, route: &Arc<Route>, taken: bool) {
         let traffic = &self.holder.traffic;
         traffic.publish.add(1);
@@ -396,14 +422,11 @@ impl Channel {
 /// Whether a publish is for one queue by name, and has found it: no declaration or binding can add another.
 fn names_its_queue(publish: &Publish<'_>, route: &Route) -> bool {
     let properties = Properties::trusted(publish.properties);
-    let has_copies = ["CC", "BCC"]
-        .iter()
-        .any(|name| properties.header(name).is_some());
-    publish.exchange.is_empty() && !route.is_empty() && !has_copies
+    publish.exchange.is_empty() && !route.is_empty() && !has_carbon_copies(properties)
 }
 
 /// A publish that passed its checks.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Prepared {
     persistent: bool,
     priority: Option<u8>,
@@ -450,6 +473,27 @@ impl Prepared {
             Some(exchange) => live.through_exchange(exchange.clone()),
             None => live,
         });
+    }
+
+    /// The message as it is stored.
+    fn message<'a>(&'a self, publish: &Publish<'a>) -> NewMessage<'a> {
+        NewMessage {
+            exchange: publish.exchange,
+            routing_key: publish.routing_key,
+            properties: self.properties.as_deref().unwrap_or(publish.properties),
+            body: publish.body,
+            dead_lettered: false,
+            has_bcc: self.has_bcc,
+            keys_replaced: false,
+        }
+    }
+
+    /// The group and its queues, if all that has to be done with the message is to stage it there.
+    fn group_of_run(&self, node: &Node, body_bytes: usize) -> Option<(u32, &[u64])> {
+        let group = self.route.sole_group()?;
+        let is_plain =
+            body_bytes <= RUN_BODY_BYTES_MAX && !self.is_unsure && self.histories.is_empty();
+        (is_plain && self.route.is_free(node, body_bytes)).then_some(group)
     }
 
     /// Whether it counts as routed without a queue.

@@ -1,11 +1,14 @@
 //! Acknowledging: ack, nack, reject, recover.
 
+use std::iter::once;
+
 use broker_core::Refusal;
 use broker_core::channel::ChannelMode;
 use broker_core::queue::{DiscardCause, ReturnCause, Settlement};
 use smallvec::SmallVec;
 
 use super::Channel;
+use crate::long_work;
 use crate::observe::QueueTraffic;
 use crate::queue::{After, Lane};
 
@@ -15,7 +18,15 @@ impl Channel {
     /// # Errors
     /// The tag is unknown or settled.
     pub fn ack(&mut self, tag: u64, multiple: bool) -> Result<(), Refusal> {
-        self.settle(tag, multiple, Settlement::Ack)
+        self.ack_each(once((tag, multiple)))
+    }
+
+    /// Several `basic.ack` in a row, each a tag and whether it is `multiple`.
+    ///
+    /// # Errors
+    /// A tag is unknown or settled; those before it count.
+    pub fn ack_each(&mut self, tags: impl Iterator<Item = (u64, bool)>) -> Result<(), Refusal> {
+        self.settle(tags, Settlement::Ack)
     }
 
     /// `basic.nack`.
@@ -27,7 +38,7 @@ impl Channel {
             true => Settlement::Requeue(ReturnCause::Nack),
             false => Settlement::Discard(DiscardCause::Nack),
         };
-        self.settle(tag, multiple, how)
+        self.settle(once((tag, multiple)), how)
     }
 
     /// `basic.reject`.
@@ -39,7 +50,7 @@ impl Channel {
             true => Settlement::Requeue(ReturnCause::Reject),
             false => Settlement::Discard(DiscardCause::Reject),
         };
-        self.settle(tag, false, how)
+        self.settle(once((tag, false)), how)
     }
 
     /// `basic.recover`: everything unacknowledged goes back to its queues when the turn ends, so
@@ -60,20 +71,23 @@ impl Channel {
         Ok(())
     }
 
-    fn settle(&mut self, tag: u64, multiple: bool, how: Settlement) -> Result<(), Refusal> {
+    fn settle(
+        &mut self,
+        tags: impl Iterator<Item = (u64, bool)>,
+        how: Settlement,
+    ) -> Result<(), Refusal> {
         self.resolved.clear();
         // What is given back is anybody's, whoever leads.
         let leaving = self.node.replication.is_some()
             && !matches!(how, Settlement::Requeue(_))
             && self.mode != ChannelMode::Tx;
-        self.holder
-            .take((tag, multiple), leaving, &mut self.resolved)?;
+        let taken = self.holder.take(tags, leaving, &mut self.resolved);
         self.count_late();
         if self.mode == ChannelMode::Tx {
-            return self.transaction.settle(how, &mut self.resolved);
+            return taken.and(self.transaction.settle(how, &mut self.resolved));
         }
         self.gather(how);
-        Ok(())
+        taken
     }
 
     /// Late settlements are rare: each costs its queue's lock.
@@ -122,9 +136,11 @@ impl Channel {
             let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
             let mut after = After::default();
             let sending = self.node.keep_settled(&queue, &entries, run[0].2);
-            queue.settle(&self.node, self.holder.id, &entries, run[0].2, &mut after);
-            self.node.settled_is_sent(sending);
-            self.node.carry_out(&queue, after);
+            long_work::in_place(entries.len() as u64, || {
+                queue.settle(&self.node, self.holder.id, &entries, run[0].2, &mut after);
+                self.node.settled_is_sent(sending);
+                self.node.carry_out(&queue, after);
+            });
         }
         self.settles = settles;
         self.settles.clear();

@@ -94,7 +94,7 @@ impl Channel {
                 properties: &held.properties,
                 body: &held.body,
             };
-            self.send(&publish, held.prepared, Some(&receipt));
+            self.send(&publish, &held.prepared, Some(&receipt));
         }
         if !settlements.is_empty() {
             // rabbitmq: what is published is in its queue before anything comes back to it.

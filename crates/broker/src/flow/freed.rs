@@ -14,7 +14,7 @@ const PATIENCE_MIN: Millis = Millis(10_000);
 const PATIENCE_MAX: Millis = Millis(600_000);
 /// Time between two attempts while as much as is worth it came since the last: what a backlog leaves
 /// behind would be half of its memory.
-const PATIENCE_GROWING: Millis = Millis(1_000);
+const PATIENCE_GROWING: Millis = Millis(200);
 
 #[derive(Debug)]
 pub(crate) struct FreedMemory {

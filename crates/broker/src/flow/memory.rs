@@ -6,7 +6,6 @@
 //! producers'.
 // ActiveMQ: system usage, with a part for each side
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -476,14 +475,6 @@ impl QueueMemory {
             more if more > 0 => shared.add(more.unsigned_abs()),
             less => shared.sub(less.unsigned_abs()),
         }
-    }
-
-    /// The queue is gone with all its messages; `contents` are those that it had.
-    pub(crate) fn end<'a>(&mut self, contents: impl Iterator<Item = Cow<'a, Content>>) {
-        for content in contents {
-            self.leaves(&content);
-        }
-        self.tell(&QueueCounts::default());
     }
 }
 

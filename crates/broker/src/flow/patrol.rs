@@ -24,22 +24,14 @@ const HELP_WITHIN: Millis = Millis(1_000);
 /// ones are not worth a file.
 const PAGE_OUT_BYTES_MIN: u64 = 256 << 10;
 
-/// Rounds between two looks at the machine.
-// rabbitmq: memory is looked at every 2.5 s
-const ROUNDS_PER_LOOK: u32 = 10;
-
 /// Goes its rounds for as long as the node lives.
 pub(crate) async fn run(node: Weak<Node>) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut round = 0;
     loop {
         rounds.tick().await;
         let Some(node) = node.upgrade() else { return };
-        if round % ROUNDS_PER_LOOK == 0 {
-            node.look_at_machine();
-        }
-        round = round.wrapping_add(1);
+        node.look_at_machine();
         node.patrol();
     }
 }

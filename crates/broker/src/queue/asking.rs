@@ -15,6 +15,7 @@ use crate::tenants::in_hand::{self, Counts};
 
 impl Queue {
     /// A message enters.
+    #[inline(always)]
     pub(super) fn take_in(
         self: &Arc<Self>,
         node: &Node,

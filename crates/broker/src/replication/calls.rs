@@ -20,9 +20,10 @@ use super::wire::{self, Answer, Call, Wire, WireFault, WireMessage};
 use crate::bounds::REMOTE_CALL_MS_MAX;
 use crate::groups::LOCAL_LANE;
 use crate::holder::Holder;
+use crate::long_work;
 use crate::node::Node;
 use crate::outbox::MessageView;
-use crate::queue::{After, Lane, Queue};
+use crate::queue::{Lane, Queue};
 use crate::record::NewMessage;
 
 /// How soon a leader is looked for again: at first it has most likely not heard yet of a queue that is new.
@@ -244,10 +245,9 @@ impl Node {
                 Err(CallError::Fault(_)) => return Ok(0),
             }
         }
-        let mut after = After::default();
-        let purged = queue.purge(self, &mut after);
-        self.carry_out(queue, after);
-        Ok(purged)
+        Ok(long_work::in_place(queue.counts().messages(), || {
+            queue.purge(self)
+        }))
     }
 
     /// Takes a message from a queue that is led elsewhere. The outer `None` says that it is led

@@ -22,6 +22,7 @@ use super::calls::Place;
 use super::wire::{self, Answer, Call, Wire, WireConsumer, WireFault, WireMessage};
 use crate::clock;
 use crate::holder::Holder;
+use crate::long_work;
 use crate::node::Node;
 use crate::outbox::{OUTBOX_MARK, Outbox, Outgoing};
 use crate::queue::{After, Fetched, Queue};
@@ -218,6 +219,21 @@ impl Node {
         (self.place(&queue) == Place::Here).then_some(queue)
     }
 
+    /// All groups' heartbeats come over the same link: it must not wait for a long purge.
+    fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
+        let Some(node) = self.me.upgrade() else {
+            return;
+        };
+        let messages = match call {
+            Call::Purge => self.led(queue).map_or(0, |queue| queue.counts().messages()),
+            _ => 0,
+        };
+        long_work::aside(self.runtime.as_ref(), messages, move || {
+            let answer = node.answer_call(from, queue, call);
+            node.say(from, &Wire::Answered { number, answer });
+        });
+    }
+
     fn answer_call(&self, from: NodeId, queue: u64, call: Call) -> Answer {
         if let Call::Copy = call {
             return self.answer_copy(queue);
@@ -233,12 +249,9 @@ impl Node {
             Call::Copy => self.answer_copy(queue.id.0),
             // Is of no queue.
             Call::Tell(_) => Answer::Fault(WireFault::NotHere),
-            Call::Purge => {
-                let mut after = After::default();
-                let messages = queue.purge(self, &mut after);
-                self.carry_out(&queue, after);
-                Answer::Purged { messages }
-            }
+            Call::Purge => Answer::Purged {
+                messages: queue.purge(self),
+            },
             // Asked again soon.
             Call::Get { .. } if self.calls_roll(queue.lane) => Answer::Fault(WireFault::NotHere),
             Call::Get { holder, no_ack } => self.guest_get(from, &queue, holder, no_ack),
@@ -342,10 +355,7 @@ impl Node {
                 number,
                 queue,
                 call,
-            } => {
-                let answer = self.answer_call(from, queue, call);
-                self.say(from, &Wire::Answered { number, answer });
-            }
+            } => self.called(from, number, queue, call),
             Wire::Answered { number, answer } => {
                 if let Some(replication) = &self.replication {
                     replication.calls.answered(number, answer);

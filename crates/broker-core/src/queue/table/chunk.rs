@@ -190,7 +190,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, index: usize) -> Option<(EntryId, Message<C>)> {
         self.wake();
         let taken = match &mut self.cells {

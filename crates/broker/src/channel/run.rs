@@ -1,0 +1,75 @@
+//! Publishes of one turn that go to the same group: gathered by their channel, and numbered, counted and staged as
+//! one. So a message takes no lock and touches nothing that another thread does.
+//!
+//! Whatever else the channel publishes ends the run first, which keeps the order. Must not know routing or gates.
+
+use broker_core::channel::ChannelMode;
+
+use super::Channel;
+use crate::groups::{self, Publications};
+use crate::origin::Origin;
+use crate::record::{self, EntryMeta, NewMessage};
+
+/// A larger body is staged by itself: one more copy of it would cost more than its locks.
+pub(super) const RUN_BODY_BYTES_MAX: usize = 4 << 10;
+/// Bytes after which a run is staged, whether the turn ends or not.
+const RUN_BYTES_MAX: usize = 128 << 10;
+
+/// What a channel has gathered.
+#[derive(Default)]
+pub(super) struct Run {
+    gathered: Publications,
+    /// Length of the last one: the next may be as long.
+    last_bytes: usize,
+}
+
+impl Run {
+    /// Publishes that are not staged yet.
+    pub(super) fn count(&self) -> u32 {
+        self.gathered.count
+    }
+}
+
+impl Channel {
+    #[inline]
+    pub(super) fn add_to_run(
+        &mut self,
+        (group, queues): (u32, &[u64]),
+        meta: &EntryMeta,
+        message: &NewMessage<'_>,
+    ) {
+        if self.run.gathered.group != group || self.run.gathered.commands.len() >= RUN_BYTES_MAX {
+            self.end_run();
+        }
+        let run = &mut self.run.gathered;
+        if run.count == 0 {
+            run.group = group;
+            run.commands.reserve(self.run.last_bytes);
+        }
+        record::put_publish(&mut run.commands, meta, queues.iter().copied(), message);
+        run.count += 1;
+        run.blob_bytes += message.blob_len();
+        run.logged |= groups::is_logged(group, meta);
+    }
+
+    /// Stages what was gathered. No memory is kept: the channel may be idle from here on.
+    pub(super) fn end_run(&mut self) {
+        let count = self.run.count();
+        if count == 0 {
+            return;
+        }
+        let run = std::mem::take(&mut self.run.gathered);
+        self.run.last_bytes = run.commands.len();
+        let holder = self.holder.clone();
+        let number = (self.mode == ChannelMode::Confirm).then(|| holder.number_run(count));
+        let origin = Origin::Channel {
+            holder,
+            number,
+            count,
+        };
+        origin.departs();
+        self.node
+            .groups
+            .publish_run(&self.node.pressure, &run, origin);
+    }
+}
