@@ -56,7 +56,7 @@ fn small_entries_are_applied_where_they_were_written_large_ones_are_not_and_all_
     let mut staged = 0;
     wait_until("both threads have applied", || {
         member.stage(staged);
-        member.stage_filled(staged + 1, 20_000, true);
+        member.stage_filled(staged + 1, 70_000, true);
         staged += 2;
         let appliers = appliers.lock();
         appliers.contains(&(false, true)) && appliers.contains(&(true, false))

@@ -14,6 +14,7 @@ use crate::disk::{BLOCK_BYTES, DiskFile, write_all_at};
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Bytes that are gathered for one write; what is larger goes in several.
 const GATHERED_BYTES_MAX: usize = HUGE_PAGE_BYTES;
+static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 #[derive(Debug)]
 pub(super) struct Blocks {
@@ -77,7 +78,9 @@ impl Blocks {
         let (blocks, _) = self
             .room()
             .split_at_mut(wanted.next_multiple_of(BLOCK_BYTES) as usize);
-        blocks.split_at_mut(held).1.fill(0);
+        for zeros in blocks.split_at_mut(held).1.chunks_mut(ZEROS.len()) {
+            zeros.copy_from_slice(ZEROS.split_at(zeros.len()).0);
+        }
         write_all_at(file, &mut [IoSlice::new(blocks)], offset)?;
         let whole = held - held % BLOCK_BYTES as usize;
         blocks.copy_within(whole..held, 0);
