@@ -2,6 +2,7 @@
 //! majority, and a restart of all; in `faults` what happens to it under load.
 
 mod across;
+mod backlogs;
 mod clients;
 mod coming_back;
 mod faltering;

@@ -5,9 +5,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::connection::{Close, Connection, Content, Instead, PATIENCE, QUIET};
+use crate::connection::{Close, Connection, Content, Instead, PATIENCE, QUIET, publish_octets};
 use crate::request::{self, ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
-use crate::wire::{Method, Properties, Table};
+use crate::wire::{Method, Properties, Table, frame};
 
 /// How often a condition that must come true is looked at.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -229,12 +229,31 @@ impl Channel {
     /// Sends a message.
     #[track_caller]
     pub fn publish(&self, publication: &Publication) {
-        if self.confirms.selected.get() {
-            self.confirms
-                .published
-                .set(self.confirms.published.get() + 1);
-        }
+        self.count_published(1);
         self.connection.publish(self.number, publication);
+    }
+
+    /// Publishes in one write, so that the broker finds all in one read.
+    #[track_caller]
+    pub fn publish_at_once(&self, publications: &[Publication]) {
+        self.count_published(publications.len() as u64);
+        let octets = |one| publish_octets(self.number, one, self.connection.frame_max());
+        self.connection
+            .send_octets(&publications.iter().flat_map(octets).collect::<Vec<_>>());
+    }
+
+    /// Sends methods in one write.
+    #[track_caller]
+    pub fn send_at_once(&self, methods: impl IntoIterator<Item = Method>) {
+        let octets = |one: Method| frame::frame(frame::METHOD, self.number, &one.encode());
+        self.connection
+            .send_octets(&methods.into_iter().flat_map(octets).collect::<Vec<_>>());
+    }
+
+    fn count_published(&self, count: u64) {
+        if self.confirms.selected.get() {
+            self.confirms.published.update(|before| before + count);
+        }
     }
 
     /// Sends a persistent text to one queue.

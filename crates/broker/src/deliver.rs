@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use amqp::{Properties, PropertiesBuilder, Value};
-use broker_core::queue::{ConsumerId, Delivery, Effect, EntryId, Pause};
+use broker_core::queue::{ConsumerId, Delivery, Effect, EntryId};
 use broker_core::settings::QueueKind;
 use smallvec::SmallVec;
 
@@ -283,14 +283,14 @@ fn pause_until_drained(
     consumers.dedup();
     let session = &holder.session;
     for consumer in &consumers {
-        state.machine.pause(*consumer, Pause::WINDOW);
+        state.machine.pause(*consumer, session.lack_of_room());
         session.wait_for_room(queue.clone(), *consumer);
     }
     // The writer may have emptied the outbox between the push and the registration, and will not
     // say so again.
     if session.options.outbox.push(holder.number, &[]) <= OUTBOX_MARK / 2 {
         for consumer in consumers {
-            state.machine.resume(consumer, Pause::WINDOW);
+            state.machine.resume(consumer, session.lack_of_room());
         }
     }
 }

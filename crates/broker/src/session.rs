@@ -1,5 +1,6 @@
 //! One client's standing: user, vhost, limits, its outbox and what it owns.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,7 +20,7 @@ use crate::flow::session::SessionFlow;
 use crate::holder::Holder;
 use crate::node::Node;
 use crate::observe::INTERNAL_MECHANISM;
-use crate::outbox::Outbox;
+use crate::outbox::{OUTBOX_MARK, Outbox};
 use crate::queue::Queue;
 use crate::signals::{Signal, Signals};
 use crate::tenants::Paced;
@@ -89,8 +90,7 @@ pub(crate) struct SessionShared {
     in_flight: AtomicU64,
     landed: Notify,
     /// Consumers that wait for room in the outbox.
-    waiting: Mutex<Vec<(Arc<Queue>, ConsumerId)>>,
-    any_waiting: AtomicBool,
+    waiting: Mutex<VecDeque<(Arc<Queue>, ConsumerId)>>,
     /// Whether the connection ever declared an exclusive queue.
     pub(crate) owns_exclusive: AtomicBool,
     pub(crate) channels: Mutex<Vec<Arc<Holder>>>,
@@ -145,7 +145,6 @@ impl SessionShared {
             in_flight: AtomicU64::new(0),
             landed: Notify::new(),
             waiting: Mutex::default(),
-            any_waiting: AtomicBool::new(false),
             owns_exclusive: AtomicBool::new(false),
             channels: Mutex::default(),
             flow: SessionFlow::new(client),
@@ -227,20 +226,32 @@ impl SessionShared {
         until(&self.landed, || !self.has_in_flight()).await;
     }
 
-    /// The consumer was paused since the outbox is full.
-    pub(crate) fn wait_for_room(&self, queue: Arc<Queue>, consumer: ConsumerId) {
-        self.waiting.lock().push((queue, consumer));
-        self.any_waiting.store(true, Ordering::Release);
+    /// Why consumers are silent while the outbox is full. A guest's is the link; its own node says whether its
+    /// connection has room, and neither reason may lift the other.
+    pub(crate) fn lack_of_room(&self) -> Pause {
+        match self.is_guest() {
+            true => Pause::LINK,
+            false => Pause::WINDOW,
+        }
     }
 
-    /// The outbox has room again.
+    /// The consumer was paused for [`SessionShared::lack_of_room`].
+    pub(crate) fn wait_for_room(&self, queue: Arc<Queue>, consumer: ConsumerId) {
+        self.waiting.lock().push_back((queue, consumer));
+    }
+
+    /// Consumers that wait go on in turn, until the outbox is full: each of thousands may have a slice to add. The
+    /// rest is next when it has drained.
     pub(crate) fn resume_waiting(&self, node: &Node) {
-        if !self.any_waiting.swap(false, Ordering::AcqRel) {
-            return;
-        }
-        let waiting = std::mem::take(&mut *self.waiting.lock());
-        for (queue, consumer) in waiting {
-            queue.resume(node, consumer, Pause::WINDOW);
+        let waiting = self.waiting.lock().len();
+        for _ in 0..waiting {
+            if self.options.outbox.push(0, &[]) > OUTBOX_MARK {
+                return;
+            }
+            let Some((queue, consumer)) = self.waiting.lock().pop_front() else {
+                return;
+            };
+            queue.resume(node, consumer, self.lack_of_room());
         }
     }
 }

@@ -63,6 +63,8 @@ pub trait Service: Send + Sync {
     fn up(&self, node: NodeId);
     /// The link to the node broke: messages may be lost in both directions.
     fn down(&self, node: NodeId);
+    /// Much waited for a link, and is written.
+    fn drained(&self) {}
     /// Whether the cluster knows the node. What strangers say is not listened to.
     fn knows(&self, node: NodeId) -> Acquaintance {
         let _ = node;
@@ -247,6 +249,13 @@ impl Links {
     pub fn went_up(&self, node: NodeId) {
         if let Some(service) = self.service.get().and_then(Weak::upgrade) {
             service.up(node);
+        }
+    }
+
+    /// See [`Service::drained`].
+    pub(crate) fn drained(&self) {
+        if let Some(service) = self.service.get().and_then(Weak::upgrade) {
+            service.drained();
         }
     }
 

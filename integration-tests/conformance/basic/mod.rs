@@ -4,6 +4,7 @@ mod ack;
 mod cancel;
 mod consume;
 mod get;
+mod in_a_row;
 mod prefetch;
 mod publish;
 mod recover;

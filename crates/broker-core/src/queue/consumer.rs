@@ -20,6 +20,8 @@ impl Pause {
     pub const MEMORY: Pause = Pause(4);
     /// Its user, or its vhost, has as much in hand as a limit allows.
     pub const TENANT: Pause = Pause(8);
+    /// Its connection is at another node, and what waits for the link there is enough.
+    pub const LINK: Pause = Pause(16);
 
     /// It was late with a delivery and gets nothing more.
     pub(super) const LATE: Pause = Pause(1 << 5);

@@ -127,6 +127,11 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
+    /// The channel of a consumer.
+    pub fn holder_of(&self, consumer: ConsumerId) -> Option<HolderId> {
+        Some(self.leases.get(self.leases.find(consumer)?).holder)
+    }
+
     /// The channel is about to be detached: it gets nothing more, whatever others give back before it goes.
     pub fn silence(&mut self, holder: HolderId) {
         for at in self.leases.of_holder(holder) {

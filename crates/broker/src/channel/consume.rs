@@ -181,7 +181,9 @@ impl Channel {
     /// Deliveries to the consumer begin.
     pub fn start_consumer(&mut self, tag: &ConsumerTag) {
         if let Some((queue, consumer)) = self.consumers.get(tag) {
-            queue.resume(&self.node, *consumer, Pause::WINDOW);
+            let session = &self.holder.session;
+            session.wait_for_room(queue.clone(), *consumer);
+            session.resume_waiting(&self.node);
         }
     }
 

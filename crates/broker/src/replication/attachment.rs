@@ -24,6 +24,10 @@ use crate::node::Node;
 use crate::observe::{ConsumerInfo, QueueTraffic};
 use crate::outbox::{OUTBOX_MARK, Outgoing};
 use crate::queue::{After, Lane, Queue};
+use crate::session::SessionShared;
+
+/// With so much in its outbox, all consumers of a connection are stopped before each has sent its own slice.
+const FLOODED_BYTES: usize = 8 * OUTBOX_MARK;
 
 /// How long a consumer waits for the one node that has its queue, before it is cancelled. A cut link is gone round
 /// within this time.
@@ -247,22 +251,24 @@ impl Node {
         }
     }
 
-    /// Silences the consumers of a connection at queues of other nodes.
-    pub(crate) fn silence_away(&self, connection: ConnectionId) {
+    /// Silences the consumers of a connection at queues of other nodes; answers those that were not silent yet.
+    pub(crate) fn silence_away(&self, connection: ConnectionId) -> Vec<(Arc<Queue>, ConsumerId)> {
         let Some(replication) = &self.replication else {
-            return;
+            return Vec::new();
         };
-        let of_connection: Vec<(Arc<Queue>, ConsumerId)> = replication
+        let mut silenced: Vec<(Arc<Queue>, ConsumerId)> = replication
             .attachments
             .iter()
-            .filter(|own| own.holder.session.id == connection)
+            .filter(|own| {
+                own.holder.session.id == connection && !own.paused.contains(Pause::WINDOW)
+            })
             .map(|own| (own.queue.clone(), *own.key()))
             .collect();
-        for (queue, consumer) in of_connection {
-            if self.is_away(&queue) {
-                self.pause_away(&queue, consumer, Pause::WINDOW);
-            }
+        silenced.retain(|(queue, _)| self.is_away(queue));
+        for (queue, consumer) in &silenced {
+            self.pause_away(queue, *consumer, Pause::WINDOW);
         }
+        silenced
     }
 
     pub(crate) fn resume_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
@@ -417,6 +423,9 @@ impl Node {
         let mut deliveries = holder.deliveries.lock();
         // Looked at under the lock under which a consumer that moves is asked what it has in hand.
         let own = replication.attachments.get(&consumer);
+        let is_paused = own
+            .as_ref()
+            .is_some_and(|own| own.paused.contains(Pause::WINDOW));
         let counts = own.is_some_and(|own| own.takes_from(from));
         if !counts || !deliveries.open {
             return;
@@ -450,13 +459,27 @@ impl Node {
         if !no_ack {
             self.took_from_away(&queue, &holder, consumer);
         }
-        if waiting > OUTBOX_MARK {
-            self.pause_away(&queue, consumer, Pause::WINDOW);
-            holder.session.wait_for_room(queue, consumer);
-            if outbox.push(holder.number, &[]) <= OUTBOX_MARK / 2 {
-                holder.session.resume_waiting(self);
+        if waiting > OUTBOX_MARK && !is_paused {
+            self.lacks_room(&holder.session, (queue, consumer), waiting);
+        }
+    }
+
+    /// A delivery from another node has left so many bytes waiting in a full outbox.
+    fn lacks_room(
+        &self,
+        session: &SessionShared,
+        (queue, consumer): (Arc<Queue>, ConsumerId),
+        bytes: usize,
+    ) {
+        self.pause_away(&queue, consumer, Pause::WINDOW);
+        session.wait_for_room(queue, consumer);
+        if bytes > FLOODED_BYTES {
+            for (queue, consumer) in self.silence_away(session.id) {
+                session.wait_for_room(queue, consumer);
             }
         }
+        // It may have drained meanwhile.
+        session.resume_waiting(self);
     }
 
     /// The queue has ended a consumer of this node.

@@ -15,6 +15,7 @@ use broker_core::{ConsumerTag, Refusal, UserName, VhostName};
 use bytes::Bytes;
 use cluster::{Acquaintance, NodeId, Service, Skill};
 use dashmap::DashMap;
+use rand::seq::SliceRandom;
 use tokio::time::Instant;
 
 use super::Replication;
@@ -134,11 +135,13 @@ impl Guests {
         let Some(replication) = &node.replication else {
             return;
         };
-        let guests: Vec<_> = self
+        let mut guests: Vec<_> = self
             .holders
             .iter()
             .map(|guest| guest.value().clone())
             .collect();
+        // The first may take all the room.
+        guests.shuffle(&mut rand::rng());
         for (at, guest) in guests {
             if replication.links.waiting_bytes(at) <= OUTBOX_MARK / 2 {
                 guest.session.resume_waiting(node);
@@ -211,6 +214,20 @@ impl Node {
         let replication = self.replication.as_ref()?;
         let holder = HolderId(holder);
         Some(replication.inward.of(self, from, holder, channel))
+    }
+
+    /// Its node lets a consumer go on: it does when the link has room.
+    fn resume_guest(&self, queue: &Arc<Queue>, consumer: ConsumerId, why: Pause) {
+        let guest = queue.with_state(|state| {
+            let guest = state.holders.get(&state.machine.holder_of(consumer)?)?;
+            state.machine.pause(consumer, guest.session.lack_of_room());
+            Some(guest.clone())
+        });
+        queue.resume(self, consumer, why);
+        if let Some(guest) = guest {
+            guest.session.wait_for_room(queue.clone(), consumer);
+            guest.session.resume_waiting(self);
+        }
     }
 
     /// The queue, if this node decides in it.
@@ -406,7 +423,7 @@ impl Node {
                 why,
             } => {
                 if let Some(queue) = self.led(queue) {
-                    queue.resume(self, ConsumerId(consumer), Pause::from_bits(why));
+                    self.resume_guest(&queue, ConsumerId(consumer), Pause::from_bits(why));
                 }
             }
             Wire::Deliver {
@@ -537,6 +554,12 @@ impl Service for Node {
 
     fn join(&self, node: NodeId, address: &str) {
         self.heard_join(node, address);
+    }
+
+    fn drained(&self) {
+        if let Some(replication) = &self.replication {
+            replication.inward.resume(self);
+        }
     }
 
     fn up(&self, node: NodeId) {

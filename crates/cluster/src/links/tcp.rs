@@ -34,6 +34,8 @@ use crate::group::NodeId;
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// Longest frame: a batch at its largest, and then some.
 const FRAME_BYTES_MAX: usize = 256 << 20;
+/// Somebody may have stopped because so much waited.
+const MUCH_BYTES: usize = 512 << 10;
 const READ_BYTES: usize = 256 << 10;
 pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 const REDIAL_AFTER_MIN: Duration = Duration::from_millis(50);
@@ -469,6 +471,9 @@ async fn write_link(
             };
             if written.await.is_err() || links.strong_count() == 0 || peer.is_gone() {
                 return;
+            }
+            if let (MUCH_BYTES.., Some(links)) = (out.len(), links.upgrade()) {
+                links.drained();
             }
             out.clear();
         }

@@ -1,0 +1,54 @@
+//! Consumers without a prefetch meet more than an outbox or a link may hold.
+
+use integration_tests::request::basic_consume;
+use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
+
+use crate::trio::Trio;
+
+/// One message of each is 200 MiB.
+const QUEUES: usize = 100;
+const BODY_BYTES: usize = 2 << 20;
+
+#[test]
+fn many_consumers_of_one_connection_take_turns_on_any_node() {
+    let trio = Trio::start();
+    let home = trio.channel(1);
+    home.declare_exchange(&ExchangeSpec::durable("all", "fanout"));
+    let queues: Vec<String> = (0..QUEUES).map(|number| format!("q{number}")).collect();
+    for queue in &queues {
+        home.declare(&QueueSpec::durable(queue));
+        home.bind(queue, "all", "");
+    }
+    for node in [1, 2] {
+        assert!(home.publish_confirmed(&Publication::new("all", "", vec![0; BODY_BYTES])));
+        let channel = trio.channel(node);
+        channel.send_at_once(
+            queues
+                .iter()
+                .map(|queue| basic_consume(&ConsumerSpec::of(queue).no_ack())),
+        );
+        // Nothing is read before all of them are there.
+        home.expect_consumers(&queues[QUEUES - 1], 1);
+        for _ in &queues {
+            assert_eq!(channel.expect_delivery().body.len(), BODY_BYTES);
+        }
+        channel.close();
+    }
+}
+
+#[test]
+fn a_deep_queue_is_purged_and_deleted_through_another_node() {
+    const MESSAGES: u64 = 20_000;
+    let trio = Trio::start();
+    let (home, other) = (trio.channel(1), trio.channel(2));
+    home.declare(&QueueSpec::durable("deep"));
+    let fill = || {
+        home.publish_at_once(&vec![Publication::to_queue("deep", "!"); MESSAGES as usize]);
+        home.expect_ready("deep", MESSAGES);
+    };
+    fill();
+    assert_eq!(other.purge("deep"), MESSAGES);
+    assert_eq!(home.ready("deep"), 0);
+    fill();
+    assert_eq!(other.delete("deep"), MESSAGES);
+}

@@ -1,0 +1,89 @@
+//! Publishes and acks that come in one write count as if each had come alone.
+
+use integration_tests::request::basic_ack;
+use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, Value, conformance};
+
+use super::{BOTH, filled};
+
+#[test]
+fn small_large_and_unroutable_publishes_keep_their_order_and_their_numbers() {
+    conformance(|trial| {
+        let (channel, queue) = (trial.channel(), trial.queue("short"));
+        let spec = QueueSpec::durable(&queue).argument("x-max-length", 4);
+        channel.declare(&spec.argument("x-overflow", "reject-publish"));
+        channel.confirm_select();
+        let large = "c".repeat(10_000);
+        let texts = ["a", "b", &large, "d", "e", "f"];
+        let mut row = Vec::from(texts.map(|text| Publication::to_queue(&queue, text)));
+        row.insert(5, Publication::to_queue(&trial.queue("missing"), "lost"));
+        channel.publish_at_once(&row);
+        let refused = channel.outcomes().into_iter().filter(|(_, taken)| !taken);
+        assert_eq!(refused.collect::<Vec<_>>(), [(5, false), (7, false)]);
+        assert_eq!(channel.take_all(&queue), texts[..4]);
+    });
+}
+
+#[test]
+fn each_publish_is_judged_by_its_own_properties() {
+    conformance(|trial| {
+        let (channel, queue, copies) = (
+            trial.channel(),
+            trial.queue("ranked"),
+            trial.queue("copies"),
+        );
+        channel.declare(&QueueSpec::durable(&queue).argument("x-max-priority", 5));
+        channel.declare(&QueueSpec::durable(&copies));
+        channel.confirm_select();
+        let plain = || Properties::persistent().header("kind", "plain");
+        let row = [
+            ("first", plain()),
+            (
+                "copied",
+                plain().header("CC", Value::Array(vec![copies.as_str().into()])),
+            ),
+            ("third", plain()),
+            ("urgent", plain().priority(5)),
+            ("last", plain()),
+        ];
+        channel
+            .publish_at_once(&row.map(|(text, own)| Publication::to_queue(&queue, text).with(own)));
+        channel.outcomes();
+        assert_eq!(
+            channel.take_all(&queue),
+            ["urgent", "first", "copied", "third", "last"]
+        );
+        assert_eq!(channel.take_all(&copies), ["copied"]);
+    });
+}
+
+#[test]
+fn publishes_before_a_faulty_one_count_once_and_those_behind_it_not_at_all() {
+    conformance(|trial| {
+        let (channel, queue) = filled(trial, "classic", &[]);
+        let mut row = ["a", "b", "c", "d"].map(|text| Publication::to_queue(&queue, text));
+        row[2] = row[2].clone().with(Properties::default().expires("soon"));
+        channel.publish_at_once(&row);
+        assert_eq!(channel.expect_close().code, 406);
+        let other = trial.channel();
+        other.expect_ready(&queue, 2);
+        assert_eq!(other.take_all(&queue), ["a", "b"]);
+    });
+}
+
+#[test]
+fn acks_before_an_unknown_tag_count_and_those_behind_it_do_not() {
+    conformance(|trial| {
+        for kind in BOTH {
+            let (channel, queue) = filled(trial, kind, &["a", "b", "c", "d"]);
+            channel.consume(&ConsumerSpec::of(&queue));
+            channel.expect_deliveries(4);
+            channel.send_at_once(
+                [(3, true), (9, false), (4, false)].map(|(tag, multiple)| basic_ack(tag, multiple)),
+            );
+            assert!(channel.expect_close().text.ends_with("tag 9"));
+            let other = trial.channel();
+            other.expect_ready(&queue, 1);
+            assert_eq!(other.take_all(&queue), ["d"]);
+        }
+    });
+}
