@@ -245,10 +245,12 @@ impl Node {
     }
 
     pub(crate) fn pause_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        let change = |attachment: &mut Attachment| attachment.paused |= why;
-        if let Some(at) = self.change_attachment(consumer, change) {
-            self.say_pause(at, (queue.id, consumer), why);
-        }
+        self.change_attachment(consumer, |attachment, away| {
+            attachment.paused |= why;
+            if let Some(at) = away {
+                self.say_pause(at, (queue.id, consumer), why);
+            }
+        });
     }
 
     /// Silences the consumers of a connection at queues of other nodes; answers those that were not silent yet.
@@ -272,12 +274,12 @@ impl Node {
     }
 
     pub(crate) fn resume_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        let change = |attachment: &mut Attachment| {
+        self.change_attachment(consumer, |attachment, away| {
             attachment.paused = attachment.paused.without(why);
-        };
-        if let Some(at) = self.change_attachment(consumer, change) {
-            self.say_resume(at, (queue.id, consumer), why);
-        }
+            if let Some(at) = away {
+                self.say_resume(at, (queue.id, consumer), why);
+            }
+        });
     }
 
     fn say_pause(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
@@ -304,21 +306,24 @@ impl Node {
         );
     }
 
-    /// Changes an attachment and answers the other node that has it.
-    pub(crate) fn change_attachment(
+    /// `change` is given the other node that has the attachment, and tells it under the lock: a pause and a resume
+    /// must not pass each other.
+    fn change_attachment(
         &self,
         consumer: ConsumerId,
-        change: impl FnOnce(&mut Attachment),
-    ) -> Option<NodeId> {
-        let replication = self.replication.as_ref()?;
-        let mut attachment = replication.attachments.get_mut(&consumer)?;
-        change(&mut attachment);
-        attachment.at.filter(|at| *at != replication.me())
+        change: impl FnOnce(&mut Attachment, Option<NodeId>),
+    ) {
+        if let Some(replication) = &self.replication
+            && let Some(mut attachment) = replication.attachments.get_mut(&consumer)
+        {
+            let away = attachment.at.filter(|at| *at != replication.me());
+            change(&mut attachment, away);
+        }
     }
 
     /// Notes a reason for silence of a consumer whose queue is led here.
     pub(crate) fn note_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
-        self.change_attachment(consumer, |attachment| match paused {
+        self.change_attachment(consumer, |attachment, _| match paused {
             true => attachment.paused |= why,
             false => attachment.paused = attachment.paused.without(why),
         });
@@ -611,11 +616,13 @@ impl Node {
                 // An exclusive consumer is alone by right already.
                 consumer.exclusive = false;
                 let mut after = After::default();
+                let paused = consumer.paused;
                 let taken = queue.take_back(self, &holder, consumer, &held, &mut after);
                 self.carry_out(&queue, after);
                 if taken.is_err() {
                     self.cancelled(id);
                 }
+                self.correct_pause_here(&queue, id, paused);
                 Some(replication.me())
             }
             Err(CallError::Fault(_)) => {
@@ -651,6 +658,18 @@ impl Node {
         }
         if !lifted.is_none() {
             self.say_resume(at, whose, lifted);
+        }
+    }
+
+    /// The same where this node leads: its outbox may have drained while the consumer was in no queue.
+    fn correct_pause_here(&self, queue: &Arc<Queue>, consumer: ConsumerId, told: Pause) {
+        let mut paused = told;
+        self.change_attachment(consumer, |own, _| paused = own.paused);
+        let (lifted, further) = (told.without(paused), paused.without(told));
+        // A full outbox pauses it again by itself.
+        queue.pause(consumer, further.without(Pause::WINDOW));
+        if !lifted.is_none() {
+            queue.resume(self, consumer, lifted);
         }
     }
 

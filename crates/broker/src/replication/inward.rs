@@ -494,7 +494,7 @@ impl Node {
             Wire::SoFar {
                 asked_ms,
                 last_index,
-            } => self.heard_how_far(asked_ms, last_index),
+            } => self.heard_how_far(from, asked_ms, last_index),
             Wire::Reply { message } => self.heard_reply(&message),
             Wire::Alarms { memory, disk } => self.heard_alarms(from, memory, disk),
             Wire::Maintenance { is_drained } => {

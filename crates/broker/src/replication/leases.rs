@@ -68,7 +68,7 @@ impl Node {
         // Read afterwards, so that it covers every change for which the node was excused.
         let last_index = metadata.status().last_index;
         if from == replication.me() {
-            return self.heard_how_far(asked_ms, last_index);
+            return self.heard_how_far(from, asked_ms, last_index);
         }
         self.say(
             from,

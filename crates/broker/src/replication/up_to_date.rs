@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster::{ReplicaGroup, Skill};
+use cluster::{NodeId, ReplicaGroup, Skill};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -22,6 +22,9 @@ use crate::until::until;
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// How long clients wait for a lease: two elections, and less than they wait for an answer.
 const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
+
+/// An answer that could not be applied for so long is asked for anew.
+const ANSWER_KEPT: Duration = Duration::from_secs(20);
 
 /// This node's lease.
 pub(super) struct UpToDate {
@@ -68,7 +71,8 @@ impl Knowledge {
             self.as_of = self.as_of.max(Some(answer.asked_at));
         }
         // The next leader's log may be shorter.
-        self.to_apply.take_if(|own| own.term != term);
+        self.to_apply
+            .take_if(|own| own.term != term || now >= own.asked_at + ANSWER_KEPT);
         let before = self.looked_at.replace(now).unwrap_or(now);
         self.in_vain = match self.is_younger(LEASE, now) {
             true => Duration::ZERO,
@@ -158,14 +162,14 @@ impl Node {
             self.asked_how_far(leader, asked_ms);
         } else if replication.metadata_leader_lacks(Skill::Relays) {
             // An older leader does not tell; it never did.
-            self.heard_how_far(asked_ms, 0);
+            self.heard_how_far(leader, asked_ms, 0);
         } else {
             self.say(leader, &Wire::HowFar { asked_ms });
         }
     }
 
     /// The leader of the metadata has answered.
-    pub(super) fn heard_how_far(&self, asked_ms: u64, last_index: u64) {
+    pub(super) fn heard_how_far(&self, from: NodeId, asked_ms: u64, last_index: u64) {
         let Some(replication) = &self.replication else {
             return;
         };
@@ -174,8 +178,8 @@ impl Node {
         };
         let own = &replication.up_to_date;
         let asked_at = own.began + Duration::from_millis(asked_ms);
-        if asked_at > Instant::now() {
-            // The question was one of this node's last life.
+        if asked_at > Instant::now() || status.leader != Some(from) {
+            // The question was one of this node's last life, or the answer is of a log that may never come.
             return;
         }
         let answer = Answer {
@@ -215,13 +219,16 @@ mod tests {
     }
 
     #[test]
-    fn who_lags_asks_no_more_before_there_is_another_leader() {
+    fn who_lags_asks_no_more_for_long_or_before_there_is_another_leader() {
         let now = Instant::now();
         let mut knowledge = told_of_seven(now);
         knowledge.look(now, 6, 1);
         assert!(!knowledge.wants_to_ask(now));
         knowledge.look(now, 6, 2);
         assert!(knowledge.wants_to_ask(now));
+        let mut knowledge = told_of_seven(now);
+        knowledge.look(now + ANSWER_KEPT, 6, 1);
+        assert!(knowledge.wants_to_ask(now + ANSWER_KEPT));
     }
 
     #[test]

@@ -344,7 +344,7 @@ impl Pool {
 
     fn remove(&self, file: FreeFile) -> Result<()> {
         let path = free_path(&self.dir, file.id);
-        self.disk.remove_gently(&path).during("remove", &path)
+        self.disk.remove(&path).during("remove", &path)
     }
 
     /// Whether to keep no free files, and no full ones longer than they are needed: the disk is short of room.
@@ -400,6 +400,8 @@ pub(crate) fn let_go(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<F
     let file = disk.open(&path).during("open", &path)?;
     if file.names().during("measure", &path)? > 1 {
         disk.remove(&path).during("remove", &path)?;
+        // The segment is cut when it dies: this name must not come back then.
+        disk.sync_dir(dir).during("sync", dir)?;
         return Ok(None);
     }
     disk.rename(&path, &free_path(dir, id))
