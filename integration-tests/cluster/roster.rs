@@ -229,3 +229,29 @@ fn members_change_under_load_and_nothing_is_lost() {
     consume_all(&consumer);
     expect_all(&trio, &consumer, wanted);
 }
+
+/// A new member follows another leader only when all members have told it what they remember.
+#[test]
+fn a_new_member_gets_its_vote_although_it_missed_the_removal_of_one_that_is_gone() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let http = trio.http(1);
+    let ask = |method, what: &str, node| {
+        let path = format!("/api/queues/quorum/%2F/q/{what}");
+        http.ok(
+            method,
+            &path,
+            Some(&json!({"node": crate::members::name_of(node)})),
+        );
+    };
+    ask("POST", "leader", 2);
+    trio.start_one_more(&[1], &[]);
+    ask("POST", "replicas/add", 4);
+    trio.node(4).pause();
+    ask("DELETE", "replicas/delete", 2);
+    trio.kill(2);
+    trio.node(4).resume();
+    expect_soon("members", &BTreeSet::from([1, 3, 4]), || {
+        voters(&trio, 1, "q")
+    });
+}

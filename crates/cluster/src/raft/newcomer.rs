@@ -62,6 +62,19 @@ struct Recalled {
     from: NodeId,
     memory: Memory,
     company: Company,
+    /// The members as it knows them; none if it does not say.
+    members: BTreeSet<u64>,
+}
+
+/// Whether those who did not answer are members no more: each answer names the members, and all that are named have
+/// answered or ask. Nobody is elected without one of them.
+fn are_all_members(answers: &[Recalled], asker: NodeId) -> bool {
+    let is_there =
+        |node: &u64| *node == asker.0 || answers.iter().any(|answer| answer.from.0 == *node);
+    let agrees = |answer: &Recalled| {
+        answer.members.contains(&answer.from.0) && answer.members.iter().all(is_there)
+    };
+    !answers.is_empty() && answers.iter().all(agrees)
 }
 
 /// What the answer of a member says besides.
@@ -225,7 +238,7 @@ impl<M: SnapshotMachine> Shared<M> {
             vote: self.log.vote(),
         };
         let company = self.newcomer.heard_question(from, &frame.body);
-        self.reply(from, frame.number, &(memory, company));
+        self.reply(from, frame.number, &(memory, company, self.members()));
     }
 
     /// What these members remember, as far as they answer.
@@ -234,11 +247,14 @@ impl<M: SnapshotMachine> Shared<M> {
             let asking = self.links.call(from, Kind::Recall, self.stream, question);
             let answer = timeout(ANSWER_TIME_MAX, asking).await.ok()?.ok()?;
             let (memory, rest) = postcard::take_from_bytes(&answer).ok()?;
+            // Those of earlier releases say less.
+            let (company, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let members = postcard::from_bytes(rest).unwrap_or_default();
             Some(Recalled {
                 from,
                 memory,
-                // One of the release before does not say it.
-                company: postcard::from_bytes(rest).unwrap_or_default(),
+                company,
+                members,
             })
         });
         let answers = futures::future::join_all(asking).await;
@@ -301,6 +317,8 @@ impl<M: SnapshotMachine> Shared<M> {
         others.remove(&here);
         let answers = self.recall(others.iter().copied(), &[]).await;
         let all = !others.is_empty() && answers.len() == others.len();
+        // One that was removed may be gone for good, and the entry that says so is not taken in before this holds.
+        let all = all || are_all_members(&answers, here);
         all.then(|| answers.into_iter().map(|answer| answer.memory).collect())
     }
 
@@ -359,6 +377,25 @@ mod tests {
             entries: Vec::new(),
             leader_commit: Some(committed),
         }
+    }
+
+    #[test]
+    fn a_silent_member_is_not_waited_for_once_all_others_say_that_it_is_none() {
+        let said = |from, members: &[u64]| Recalled {
+            from: NodeId(from),
+            memory: Memory {
+                last: None,
+                vote: None,
+            },
+            company: Company::default(),
+            members: members.iter().copied().collect(),
+        };
+        let with = |other| are_all_members(&[said(1, &[1, 3, 4]), other], NodeId(4));
+        assert!(with(said(3, &[1, 3, 4])));
+        assert!(!with(said(3, &[1, 2, 3, 4])));
+        assert!(!with(said(3, &[])));
+        assert!(!are_all_members(&[said(1, &[1, 3, 4])], NodeId(4)));
+        assert!(!are_all_members(&[], NodeId(4)));
     }
 
     #[test]
