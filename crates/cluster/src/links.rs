@@ -5,6 +5,7 @@
 
 mod frame;
 mod handshake;
+mod incoming;
 mod numbers;
 mod relay;
 mod security;

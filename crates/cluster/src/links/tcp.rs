@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
 use super::handshake::{self, Secret, Skill, VERSIONS};
+use super::incoming::Streams;
 use super::relay::{self, Way};
 use super::security::{Clear, LinkSecurity, LinkStream};
 use super::{Acquaintance, Links, Transport};
@@ -497,6 +498,7 @@ async fn write_link(
 }
 
 async fn listen(links: Weak<Links>, listener: TcpListener, terms: LinkTerms, peers: Arc<Peers>) {
+    let streams = Arc::new(Streams::default());
     loop {
         if links.strong_count() == 0 {
             return;
@@ -504,9 +506,9 @@ async fn listen(links: Weak<Links>, listener: TcpListener, terms: LinkTerms, pee
         match time::timeout(Duration::from_secs(1), listener.accept()).await {
             Ok(Ok((stream, address))) => {
                 let (links, terms) = (links.clone(), terms.clone());
-                let peers = Arc::clone(&peers);
+                let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
                 tokio::spawn(async move {
-                    match serve(links, stream, &terms, &peers).await {
+                    match serve(links, stream, &terms, &peers, &streams).await {
                         // It looked who is here, and hung up.
                         Err(LinkError::Io(error))
                             if error.kind() == io::ErrorKind::UnexpectedEof =>
@@ -532,13 +534,15 @@ async fn listen(links: Weak<Links>, listener: TcpListener, terms: LinkTerms, pee
     }
 }
 
-/// Reads the frames of one node until it hangs up, or carries them on to another one.
+/// Reads the frames of one node until it hangs up or has taken another way, or carries them on to another one.
 async fn serve(
     links: Weak<Links>,
     stream: TcpStream,
     terms: &LinkTerms,
     peers: &Peers,
+    streams: &Streams,
 ) -> Result<(), LinkError> {
+    let number = streams.next_number();
     stream.set_nodelay(true)?;
     let accepting = async {
         let mut stream = terms.security.accepted(stream).await?;
@@ -572,13 +576,16 @@ async fn serve(
                 let peer = peers.get(to).ok_or(LinkError::NoRelay)?;
                 return relay::carry(stream, &buffer, from, &peer, terms).await;
             }
-            incoming.get_or_insert_with(|| Incoming::begin(&links, from));
-            match known {
+            let incoming = incoming.get_or_insert_with(|| streams.begin(&links, from, number));
+            let is_heard = incoming.if_newest(|| match known {
                 _ if frame.is_empty() => {}
                 Acquaintance::Member => links.receive(from, frame),
                 Acquaintance::Stranger | Acquaintance::Forgotten => {
                     links.receive_from_stranger(from, frame);
                 }
+            });
+            if !is_heard {
+                return Ok(());
             }
         }
         // Whatever arrives shows life; a busy link sends no beats.
@@ -591,28 +598,6 @@ async fn serve(
             stream.write_all(&[echo]).await?;
             stream.flush().await?;
             echoed = Instant::now();
-        }
-    }
-}
-
-/// A link that another node has opened; tells when it begins and ends.
-struct Incoming {
-    links: Weak<Links>,
-    from: NodeId,
-}
-
-impl Incoming {
-    fn begin(links: &Arc<Links>, from: NodeId) -> Self {
-        links.incoming_began(from);
-        let links = Arc::downgrade(links);
-        Self { links, from }
-    }
-}
-
-impl Drop for Incoming {
-    fn drop(&mut self) {
-        if let Some(links) = self.links.upgrade() {
-            links.incoming_ended(self.from);
         }
     }
 }
@@ -637,8 +622,9 @@ mod tests {
     use std::sync::atomic::AtomicU32;
 
     use storage::StreamId;
+    use tokio::sync::mpsc;
 
-    use super::super::{Frame, Inbound};
+    use super::super::{Frame, Inbound, Kind, Service};
     use super::*;
 
     /// A group that counts how often it was told to expect no answers.
@@ -682,6 +668,57 @@ mod tests {
             transport,
             address,
         })
+    }
+
+    /// A broker that passes on all it hears.
+    struct Hearing(mpsc::UnboundedSender<Bytes>);
+
+    impl Service for Hearing {
+        fn message(&self, _: NodeId, message: Bytes) {
+            let _ = self.0.send(message);
+        }
+
+        fn up(&self, _: NodeId) {}
+
+        fn down(&self, node: NodeId) {
+            self.message(node, "down".into());
+        }
+    }
+
+    async fn say(stream: &mut Box<dyn LinkStream>, word: &str) -> io::Result<()> {
+        let frame = Frame::write(Kind::Message, StreamId(0), 0, word.as_bytes());
+        let length = (frame.len() as u32).to_le_bytes();
+        stream.write_all(&[&length, &frame[..]].concat()).await
+    }
+
+    #[tokio::test]
+    async fn what_comes_late_on_a_way_that_was_left_does_not_pass_the_new_one()
+    -> Result<(), LinkError> {
+        let (here, there) = (node(1).await?, node(2).await?);
+        let (hearing, mut heard) = mpsc::unbounded_channel();
+        let service: Arc<dyn Service> = Arc::new(Hearing(hearing));
+        here.links.serve(Arc::downgrade(&service));
+        let (peer, terms) = (Peer::new(NodeId(1), here.address), &there.transport.terms);
+        let mut used = peer.dial(terms).await?;
+        let unused = peer.dial(terms).await?;
+        let mut new = peer.dial(terms).await?;
+        let mut words = Vec::new();
+
+        say(&mut used, "first").await?;
+        words.extend(heard.recv().await);
+        say(&mut new, "second").await?;
+        words.extend(heard.recv().await);
+        for mut old in [used, unused] {
+            say(&mut old, "late").await?;
+            old.shutdown().await?;
+            old.read_to_end(&mut Vec::new()).await?;
+        }
+        say(&mut new, "third").await?;
+        while words.last().is_some_and(|word| word != "third") {
+            words.extend(heard.recv().await);
+        }
+        assert_eq!(words, ["first", "down", "second", "third"]);
+        Ok(())
     }
 
     #[tokio::test]
