@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::group::Shared;
@@ -25,7 +26,7 @@ const OWN_DISK_LOOK: Duration = Duration::from_millis(1);
 /// What was applied, for openraft.
 pub(super) struct Adapter<M: SnapshotMachine> {
     shared: Arc<Shared<M>>,
-    applied: Option<LogId>,
+    applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
 }
 
@@ -33,7 +34,7 @@ impl<M: SnapshotMachine> Clone for Adapter<M> {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
-            applied: self.applied,
+            applied: self.applied.clone(),
             membership: self.membership.clone(),
         }
     }
@@ -74,9 +75,11 @@ impl<M: SnapshotMachine> Adapter<M> {
         covered: Option<LogId>,
         membership: StoredMembership,
     ) -> Self {
+        let (applied, followed) = watch::channel(covered);
+        shared.log.keep_for(followed);
         Self {
             shared,
-            applied: covered,
+            applied,
             membership,
         }
     }
@@ -101,7 +104,7 @@ impl<M: SnapshotMachine> Adapter<M> {
             }
         }
         drop(standing);
-        self.applied = Some(log_id);
+        self.applied.send_replace(Some(log_id));
         shared
             .applied_index
             .store(log_id.index + 1, Ordering::Release);
@@ -185,7 +188,7 @@ impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        Ok((self.applied, self.membership.clone()))
+        Ok((*self.applied.borrow(), self.membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError>
@@ -237,18 +240,19 @@ impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
             .log
             .installed(log_id, membership.clone())
             .await?;
-        self.applied = Some(log_id);
+        self.applied.send_replace(Some(log_id));
         self.membership = membership;
         self.shared.applied_index.store(index, Ordering::Release);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
-        if self.applied.is_none() {
+        let applied = *self.applied.borrow();
+        if applied.is_none() {
             return Ok(None);
         }
         Ok(Some(Snapshot {
-            meta: self.meta(self.applied, self.membership.clone()),
+            meta: self.meta(applied, self.membership.clone()),
             snapshot: Box::new(Chunks::Live(self.shared.clone())),
         }))
     }

@@ -8,14 +8,14 @@ use std::fmt::Debug;
 use std::io;
 use std::mem;
 use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, RaftLogReader, StorageIOError};
 use parking_lot::Mutex;
 use storage::{Position, StreamId};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::control::{self, Control, Saved};
 use super::types::{Entry, LeaderId, LogId, StorageError, StoredMembership, TypeConfig, Vote};
@@ -60,6 +60,8 @@ struct Shared {
     disk: Arc<dyn LogDisk>,
     notes: Arc<dyn LogNotes>,
     state: Mutex<State>,
+    /// The last entry that the machine has, once there is one. Ends when it fails.
+    applied: OnceLock<watch::Receiver<Option<LogId>>>,
 }
 
 /// What is known of the log.
@@ -201,7 +203,14 @@ impl RaftLog {
             disk,
             notes,
             state: Mutex::new(state),
+            applied: OnceLock::new(),
         }))
+    }
+
+    /// From here on nothing is purged that the machine has not.
+    pub(crate) fn keep_for(&self, applied: watch::Receiver<Option<LogId>>) {
+        let set = self.0.applied.set(applied);
+        debug_assert!(set.is_ok(), "a log has one machine");
     }
 
     pub(crate) fn vote(&self) -> Option<Vote> {
@@ -518,7 +527,13 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             .map_err(|error| StorageIOError::write_logs(&error).into())
     }
 
+    /// openraft asks for this as soon as another member's state has arrived, and would go on as if that were installed. A
+    /// checkpoint would then vouch for entries that no disk here has, and later ones be acknowledged behind a hole.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        if let Some(mut applied) = self.0.applied.get().cloned() {
+            let reached = applied.wait_for(|last| *last >= Some(log_id)).await;
+            reached.map_err(|error| StorageIOError::write_logs(&error))?;
+        }
         let void = {
             let mut state = self.0.state.lock();
             state.purge(log_id);
@@ -531,6 +546,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     fn voted(vote: Vote) -> State {
@@ -616,6 +633,29 @@ mod tests {
         let saved = log.0.state.lock().save(Some(5));
         assert_eq!(saved.covered, Some(installed));
         assert_eq!(saved.membership, members(7, [1, 2, 3]));
+    }
+
+    #[test]
+    fn nothing_vouches_for_a_state_that_has_arrived_until_it_is_installed() {
+        for is_installed in [true, false] {
+            let disk = Arc::new(Unsynced);
+            let log = RaftLog::new(StreamId(1), voted(Vote::new(3, 1)), disk.clone(), disk);
+            let (machine, applied) = watch::channel(None);
+            log.keep_for(applied);
+            let (arrived, mut own) = (LogId::new(LeaderId::new(2, 2), 40), log.clone());
+            let mut purging = Box::pin(own.purge(arrived));
+            assert!((&mut purging).now_or_never().is_none());
+            assert_eq!(log.covered(0).0, None);
+
+            let reached = is_installed.then_some(arrived);
+            machine.send_replace(reached);
+            drop(machine);
+            assert_eq!(
+                purging.now_or_never().map(|end| end.is_ok()),
+                Some(is_installed)
+            );
+            assert_eq!(log.covered(0).0, reached);
+        }
     }
 
     #[test]
