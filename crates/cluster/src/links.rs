@@ -306,10 +306,12 @@ impl Links {
         number: u64,
         body: &[u8],
     ) -> bool {
-        let Some(transport) = self.transport.get() else {
-            return false;
-        };
-        transport.send(to, Frame::write(kind, group, number, body))
+        self.send_frame(to, Frame::write(kind, group, number, body))
+    }
+
+    pub(crate) fn send_frame(&self, to: NodeId, frame: Bytes) -> bool {
+        let transport = self.transport.get();
+        transport.is_some_and(|transport| transport.send(to, frame))
     }
 
     /// A number that no call of this node has or had.

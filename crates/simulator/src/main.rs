@@ -1,8 +1,9 @@
-//! Runs seeds by hand: `simulator FIRST COUNT [NODES] [STEPS]`. A failure prints its seed.
+//! Runs seeds by hand: `simulator FIRST COUNT [NODES] [STEPS]`. Every tenth is played as a restless run of
+//! three nodes first. A failure prints its seed.
 
 use std::process::ExitCode;
 
-use simulator::{Faults, run};
+use simulator::{Faults, run, run_restless};
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1).map(|word| word.parse::<u64>());
@@ -27,7 +28,8 @@ fn main() -> ExitCode {
     let faults = Faults { nodes, steps };
     let (mut failed, mut confirmed, mut crashes, mut cuts) = (0, 0, 0, 0);
     for seed in first..first.saturating_add(count) {
-        match run(seed, faults) {
+        let restless = seed.is_multiple_of(10).then(|| run_restless(seed));
+        match restless.transpose().and_then(|_| run(seed, faults)) {
             Ok(outcome) => {
                 confirmed += outcome.confirmed;
                 crashes += outcome.crashes;

@@ -1,6 +1,6 @@
-//! Links that delay, lose, reorder and are cut, in one direction or both.
+//! Links that delay, stall, lose, reorder and are cut, in one direction or both.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,6 +31,9 @@ struct State {
     nodes: HashMap<NodeId, Weak<Links>>,
     /// When the last frame of a direction arrives, so that the next one is not earlier.
     busy: HashMap<(NodeId, NodeId), Instant>,
+    /// From where to where, by arrival and then as they were sent.
+    under_way: BTreeMap<(Instant, u64), (NodeId, NodeId, Bytes)>,
+    sent: u64,
 }
 
 impl Network {
@@ -42,6 +45,8 @@ impl Network {
                 cut: HashSet::new(),
                 nodes: HashMap::new(),
                 busy: HashMap::new(),
+                under_way: BTreeMap::new(),
+                sent: 0,
             }),
         })
     }
@@ -61,6 +66,7 @@ impl Network {
         let others: Vec<_> = {
             let mut state = self.state.lock();
             state.nodes.remove(&node);
+            state.under_way.retain(|_, (_, to, _)| *to != node);
             state.nodes.values().filter_map(Weak::upgrade).collect()
         };
         for other in others {
@@ -70,6 +76,14 @@ impl Network {
 
     pub(crate) fn cut(&self, from: NodeId, to: NodeId) {
         self.state.lock().cut.insert((from, to));
+    }
+
+    /// What is sent in this direction from now on does not arrive before the time is over.
+    pub(crate) fn stall(&self, from: NodeId, to: NodeId, time: Duration) {
+        let end = Instant::now() + time;
+        let mut state = self.state.lock();
+        let busy = state.busy.entry((from, to)).or_insert(end);
+        *busy = end.max(*busy);
     }
 
     /// All links are whole and the weather is fine.
@@ -100,21 +114,32 @@ impl Network {
             at = at.max(busy);
         }
         state.busy.insert((from, to), at.max(busy));
+        state.sent += 1;
+        let key = (at, state.sent);
+        state.under_way.insert(key, (from, to, frame));
         drop(state);
         let network = Arc::clone(self);
         tokio::spawn(async move {
             tokio::time::sleep_until(at).await;
-            let links = {
-                let state = network.state.lock();
-                let cut = state.cut.contains(&(from, to));
-                let links = state.nodes.get(&to).filter(|_| !cut);
-                links.and_then(Weak::upgrade)
-            };
-            if let Some(links) = links {
-                links.receive(from, frame);
-            }
+            network.deliver_next();
         });
         true
+    }
+
+    /// Timers of one moment fire in any order; frames must not.
+    fn deliver_next(&self) {
+        let mut state = self.state.lock();
+        let next = state.under_way.first_entry();
+        let Some(due) = next.filter(|next| next.key().0 <= Instant::now()) else {
+            return;
+        };
+        let (from, to, frame) = due.remove();
+        let is_cut = state.cut.contains(&(from, to));
+        let links = state.nodes.get(&to).and_then(Weak::upgrade);
+        drop(state);
+        if let Some(links) = links.filter(|_| !is_cut) {
+            links.receive(from, frame);
+        }
     }
 }
 

@@ -33,7 +33,7 @@ pub enum Violation {
         /// The index.
         index: u64,
     },
-    /// A confirmed proposal is in the history behind a later one of its node.
+    /// A proposal, confirmed or not, is in the history behind a later one of its node.
     Overtaken {
         /// The proposal.
         ticket: u64,
@@ -147,7 +147,7 @@ impl Oracle {
                 continue;
             };
             let last = latest.entry(node).or_insert(ticket);
-            if *last > ticket && seen.confirmed.contains(&ticket) {
+            if *last > ticket {
                 return Err(Violation::Overtaken { ticket, node });
             }
             *last = ticket.max(*last);

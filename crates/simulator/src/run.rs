@@ -26,6 +26,11 @@ const PATIENCE: Duration = Duration::from_secs(180);
 const ELECTION_PATIENCE: Duration = Duration::from_secs(15);
 /// Members of a new group start within this time.
 const START_SPREAD_MS: u64 = 500;
+/// Ten seconds of them.
+const RESTLESS_STEPS: u32 = 1_000;
+
+/// A real link that is silent for longer is ended.
+const STALL_MS_MAX: u64 = 3_000;
 
 /// What may happen in a run.
 #[derive(Debug, Clone, Copy)]
@@ -84,6 +89,14 @@ pub fn run_early_death(seed: u64) -> Result<(), Violation> {
 /// The rule that was broken.
 pub fn run_hand_over(seed: u64) -> Result<Duration, Violation> {
     in_own_time(async { Cluster::new(seed, Faults::default()).hand_over().await })
+}
+
+/// Many proposals while leadership goes to and fro, and links stall and are made anew.
+///
+/// # Errors
+/// The rule that was broken.
+pub fn run_restless(seed: u64) -> Result<(), Violation> {
+    in_own_time(async { Cluster::new(seed, Faults::default()).be_restless().await })
 }
 
 fn in_own_time<T>(run: impl Future<Output = T>) -> T {
@@ -212,6 +225,23 @@ impl Cluster {
         Ok(pause)
     }
 
+    async fn be_restless(mut self) -> Result<(), Violation> {
+        self.come_right().await?;
+        for _ in 0..RESTLESS_STEPS {
+            match self.dice.random_range(0..100) {
+                0 => self.stall(),
+                1..12 => self.transfer(),
+                12..30 => self.renew_link(),
+                _ => {
+                    let node = self.any_node();
+                    self.propose(node);
+                }
+            }
+            sleep(Duration::from_millis(self.dice.random_range(0..20))).await;
+        }
+        self.come_right().await
+    }
+
     /// Proposes through this node until something is confirmed.
     async fn confirm_one(&mut self, node: u64, patience: Duration) -> Result<(), Violation> {
         let end = Instant::now() + patience;
@@ -232,6 +262,7 @@ impl Cluster {
     async fn start(&mut self, node: u64) {
         let platter = Arc::clone(&self.platters[&node]);
         let replayed = replay(&platter.lock());
+        tracing::info!(node, covered = replayed.covered(), "start");
         let life = Life::begin(&platter);
         let links = Links::new(NodeId(node));
         self.network.join(&links);
@@ -259,6 +290,7 @@ impl Cluster {
         let Some(Node { life, links, group }) = self.nodes.remove(&node) else {
             return;
         };
+        tracing::info!(node, "crash");
         life.end();
         self.network.leave(NodeId(node));
         drop(links);
@@ -272,6 +304,7 @@ impl Cluster {
             return;
         }
         self.disk_lost = true;
+        tracing::info!(node, "the disk is lost");
         self.crash(node).await;
         self.platters.insert(node, Arc::default());
         self.start(node).await;
@@ -283,10 +316,11 @@ impl Cluster {
 
     async fn step(&mut self) {
         match self.dice.random_range(0..100) {
-            0..70 => {
+            0..67 => {
                 let node = self.any_node();
                 self.propose(node);
             }
+            67..70 => self.stall(),
             70..76 => {
                 let node = self.any_node();
                 match self.nodes.contains_key(&node) {
@@ -304,13 +338,7 @@ impl Cluster {
                 let node = self.any_node();
                 self.checkpoint(node);
             }
-            _ => {
-                let (node, to) = (self.any_node(), self.any_node());
-                if let Some(node) = self.nodes.get(&node) {
-                    // A node that is no member or does not lead refuses, which is no fault.
-                    let _ = node.group.transfer_leader(NodeId(to));
-                }
-            }
+            _ => self.transfer(),
         }
         let pause = self.dice.random_range(0..200);
         sleep(Duration::from_millis(pause)).await;
@@ -333,6 +361,28 @@ impl Cluster {
         Some(ticket)
     }
 
+    fn transfer(&mut self) {
+        let (node, to) = (self.any_node(), self.any_node());
+        if let Some(node) = self.nodes.get(&node) {
+            // A node that is no member or does not lead refuses, which is no fault.
+            let _ = node.group.transfer_leader(NodeId(to));
+        }
+    }
+
+    fn stall(&mut self) {
+        let (from, to) = (NodeId(self.any_node()), NodeId(self.any_node()));
+        let time = Duration::from_millis(self.dice.random_range(0..STALL_MS_MAX));
+        self.network.stall(from, to, time);
+    }
+
+    /// A node gives up what it has asked of another, as when the link from there is made anew.
+    fn renew_link(&mut self) {
+        let (node, other) = (self.any_node(), self.any_node());
+        if let Some(node) = self.nodes.get(&node) {
+            node.links.went_down(NodeId(other));
+        }
+    }
+
     fn cut(&mut self) {
         let (a, b) = (NodeId(self.any_node()), NodeId(self.any_node()));
         if a == b {
@@ -351,6 +401,7 @@ impl Cluster {
             return;
         };
         let applied = group.status().applied_index;
+        tracing::info!(node, applied, "checkpoint");
         let mut saved = Vec::new();
         if group.checkpoint(applied, &mut saved).is_none() {
             return;
@@ -372,6 +423,7 @@ impl Cluster {
         }
         let end = Instant::now() + PATIENCE;
         self.confirm_one(1, PATIENCE).await?;
+        tracing::info!("the faults are over, and something is confirmed");
         let behind = |cluster: &Self| {
             let last = cluster.oracle.last_index();
             let mut nodes = cluster.nodes.values();
@@ -390,6 +442,10 @@ impl Cluster {
             .iter()
             .map(|(number, node)| (*number, node.group.machine().entries()))
             .collect();
+        for (node, entries) in &members {
+            let indexes: Vec<_> = entries.iter().map(|(index, _)| index).collect();
+            tracing::debug!(node, ?indexes, "in the end");
+        }
         if self.links_keep_order {
             self.oracle.judge_order()?;
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use simulator::{Faults, run, run_early_death, run_hand_over};
+use simulator::{Faults, run, run_early_death, run_hand_over, run_restless};
 
 /// Members that hear from a leader elect nobody else for so long, unless it lets them.
 const LEASE: Duration = Duration::from_millis(800);
@@ -57,5 +57,21 @@ fn a_leader_that_hands_over_is_not_waited_for() {
             Ok(pause) => assert!(pause < LEASE / 2, "seed {seed}: {pause:?}"),
             Err(violation) => panic!("seed {seed}: {violation}"),
         }
+    }
+}
+
+#[test]
+fn what_was_given_up_never_comes_behind_what_was_proposed_later() {
+    let broken: Vec<_> = (1..101)
+        .filter_map(|seed| Some((seed, run_restless(seed).err()?)))
+        .collect();
+    assert_eq!(broken, [], "seeds, and the rules that they break");
+}
+
+/// In these a stalled link brings entries and a snapshot at once.
+#[test]
+fn a_member_that_is_sent_a_state_while_it_applies_catches_up_and_lacks_nothing() {
+    for seed in [1038, 1715, 2623, 2667] {
+        play(seed..seed + 1, Faults::default());
     }
 }

@@ -44,6 +44,8 @@ pub(crate) enum Kind {
     Relay = 15,
     /// The leader hands over, and will answer for every batch that it has.
     Parting = 16,
+    /// As `Propose`, behind the only term in which it may be taken (u64).
+    ProposeInTerm = 17,
 }
 
 impl Kind {
@@ -65,6 +67,7 @@ impl Kind {
             14 => Self::Join,
             15 => Self::Relay,
             16 => Self::Parting,
+            17 => Self::ProposeInTerm,
             _ => return None,
         })
     }
@@ -81,10 +84,20 @@ pub(crate) struct Frame {
 
 impl Frame {
     pub(crate) fn write(kind: Kind, group: StreamId, number: u64, body: &[u8]) -> Bytes {
-        let mut frame = Vec::with_capacity(HEADER_BYTES + body.len());
+        Self::write_parts(kind, group, number, [body, &[]])
+    }
+
+    pub(crate) fn write_parts(
+        kind: Kind,
+        group: StreamId,
+        number: u64,
+        [head, body]: [&[u8]; 2],
+    ) -> Bytes {
+        let mut frame = Vec::with_capacity(HEADER_BYTES + head.len() + body.len());
         frame.push(kind as u8);
         frame.extend_from_slice(&group.0.to_le_bytes());
         frame.extend_from_slice(&number.to_le_bytes());
+        frame.extend_from_slice(head);
         frame.extend_from_slice(body);
         frame.into()
     }
@@ -108,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_frame_comes_back_as_it_went() {
-        for octet in 1..=16 {
+        for octet in 1..=17 {
             let kind = Kind::of(octet).unwrap();
             let written = Frame::write(kind, StreamId(7), u64::MAX, b"body");
             let read = Frame::parse(written).unwrap();

@@ -21,7 +21,7 @@ use crate::group::NodeId;
 const MAGIC: [u8; 4] = *b"SLMQ";
 /// Versions of the frames that this program speaks. A rolling upgrade needs each program to speak the
 /// newest version of the one before: `max` grows first, `min` follows a release later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 7 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 8 };
 
 /// What programs have learnt since the first version of the frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +40,8 @@ pub enum Skill {
     Excuses,
     /// A leader that hands over says so to all.
     Partings,
+    /// A batch for the leader names the term that it is meant for.
+    Terms,
 }
 
 impl Skill {
@@ -52,6 +54,7 @@ impl Skill {
             Self::Relays => 5,
             Self::Leaves => 6,
             Self::Excuses | Self::Partings => 7,
+            Self::Terms => 8,
         }
     }
 }

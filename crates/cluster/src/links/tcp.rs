@@ -312,6 +312,8 @@ async fn keep_link(links: Weak<Links>, peer: Arc<Peer>, terms: LinkTerms, others
             None => relay::find_way(&peer, &terms, &others).await,
         };
         match way {
+            // Its first word would end the link of the peer that has taken its place.
+            Ok(_) if peer.is_gone() => return,
             Ok(way) => {
                 told.clear();
                 pause = REDIAL_AFTER_MIN;
@@ -569,11 +571,11 @@ async fn serve(
         let known = links.knows(from);
         while let Some(frame) = next_frame(&mut buffer)? {
             if incoming.is_none()
-                && known == Acquaintance::Member
                 && let Some(to) = relay::wanted(&frame)
             {
                 drop(links);
-                let peer = peers.get(to).ok_or(LinkError::NoRelay)?;
+                let peer = peers.get(to).filter(|_| known == Acquaintance::Member);
+                let peer = peer.ok_or(LinkError::NoRelay)?;
                 return relay::carry(stream, &buffer, from, &peer, terms).await;
             }
             let incoming = incoming.get_or_insert_with(|| streams.begin(&links, from, number));

@@ -3,6 +3,7 @@
 //! Batches keep their order. All that is unanswered was sent to one leader in one term; what follows waits
 //! until nothing can come back any more.
 
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,7 +15,7 @@ use super::group::Shared;
 use super::pending::{Pending, Source};
 use super::types::Command;
 use crate::group::{Batch, NodeId};
-use crate::links::Kind;
+use crate::links::{Frame, Kind, Skill};
 use crate::machine::{Abandoned, SnapshotMachine};
 
 /// A batch that waits for a leader.
@@ -110,11 +111,13 @@ impl<M: SnapshotMachine> Shared<M> {
         {
             return Err(batch);
         }
+        let (kind, head) = match self.links.has(to, Skill::Terms) {
+            true => (Kind::ProposeInTerm, &term.to_le_bytes()[..]),
+            false => (Kind::Propose, &[][..]),
+        };
+        let frame = Frame::write_parts(kind, self.stream, number, [head, &batch.payload]);
         // Under the lock, so that the outcome finds the batch.
-        if !self
-            .links
-            .send(to, Kind::Propose, self.stream, number, &batch.payload)
-        {
+        if !self.links.send_frame(to, frame) {
             return Err(batch);
         }
         let Batch {
@@ -169,20 +172,31 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// A leader that was not one yet when it was first asked has taken this batch: those before it that it
-    /// did not take would come too late.
-    pub(super) fn refuse_overtaken(&self, taken: u64) {
-        let overtaken: Vec<_> = {
-            let mut held = self.held.lock();
-            let end = held.partition_point(|own| own.number < taken);
-            held.drain(..end).collect()
-        };
+    /// Takes out forwarded batches that their leader has taken, or may have. It may not have led yet when it was first
+    /// asked: those before them that it did not take would come too late, and are refused.
+    pub(super) fn end_forwarded(
+        &self,
+        numbers: impl RangeBounds<u64>,
+        which: impl Fn(&Forwarded<M::Context>) -> bool,
+    ) -> Vec<Forwarded<M::Context>> {
+        // First: while the later ones are forwarded, those before them are not sent again.
+        let mut held = self.held.lock();
+        let ended: Vec<_> = self
+            .forwarded
+            .lock()
+            .extract_if(numbers, |_, batch| which(batch))
+            .collect();
+        let last = ended.last().map_or(0, |(number, _)| *number);
+        let end = held.partition_point(|own| own.number < last);
+        let overtaken: Vec<_> = held.drain(..end).collect();
+        drop(held);
         if !overtaken.is_empty() {
             tracing::warn!(stream = %self.stream, batches = overtaken.len(), "batches are given up: later ones were taken first");
         }
         for Held { batch, .. } in overtaken {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
         }
+        ended.into_iter().map(|(_, batch)| batch).collect()
     }
 
     /// Nobody will say what became of batches at this node (or at any): they may be committed or not.
@@ -199,14 +213,11 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     pub(super) fn give_up(&self, which: impl Fn(&Forwarded<M::Context>) -> bool) {
-        let lost: Vec<_> = {
-            let mut forwarded = self.forwarded.lock();
-            forwarded.extract_if(.., |_, batch| which(batch)).collect()
-        };
+        let lost = self.end_forwarded(.., which);
         if !lost.is_empty() {
             tracing::warn!(stream = %self.stream, batches = lost.len(), "batches are given up: their leader does not answer");
         }
-        for (_, batch) in lost {
+        for batch in lost {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
         }
     }

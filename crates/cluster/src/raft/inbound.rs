@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use openraft::Snapshot;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
@@ -74,7 +74,7 @@ impl<M: SnapshotMachine> Inbound for Shared<M> {
             Kind::Append => this.on_append(from, frame),
             Kind::Vote => this.on_vote(from, frame),
             Kind::Snapshot => this.on_snapshot(from, frame),
-            Kind::Propose => this.on_propose(from, frame),
+            Kind::Propose | Kind::ProposeInTerm => this.on_propose(from, frame),
             Kind::Outcome => this.on_outcome(from, &frame),
             Kind::Elect => this.on_elect(from, &frame),
             Kind::Ask => this.on_ask(from, frame),
@@ -186,13 +186,16 @@ impl<M: SnapshotMachine> Shared<M> {
     /// Proposes a batch of another node, or tells it that this one does not lead.
     pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
         let number = frame.number;
-        if self.leading_term().is_none() {
+        let (mut batch, leading) = (&frame.body[..], self.leading_term());
+        // One that was meant for an earlier term may have been given up, and passed through a leader in between.
+        let is_stale = frame.kind == Kind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
+        if leading.is_none() || is_stale {
             // It may know by now who does.
             return self.tell(from, number, &Outcome::NotTaken);
         }
         let source = Source::Node { node: from, number };
         let pending = Pending::new(self.this.clone(), source);
-        let payload = Bytes::copy_from_slice(&frame.body);
+        let payload = Bytes::copy_from_slice(batch);
         self.hand_to_raft(Step::Propose(Command {
             payload,
             proposal: Some(Arc::new(pending)),
@@ -205,13 +208,14 @@ impl<M: SnapshotMachine> Shared<M> {
         if let Outcome::NotTaken = outcome {
             return self.hold_again(frame.number);
         }
-        let forwarded = self.forwarded.lock().remove(&frame.number);
+        let forwarded = self
+            .end_forwarded(frame.number..=frame.number, |_| true)
+            .pop();
         let Some(forwarded) = forwarded else {
             return;
         };
         match outcome {
             Outcome::Committed(answer) => {
-                self.refuse_overtaken(frame.number);
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
                 let Forwarded {
                     payload, contexts, ..
