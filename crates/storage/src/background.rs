@@ -191,8 +191,9 @@ impl Background {
     }
 
     fn remove_dead(&self) -> Result<()> {
-        self.segments.remove_dead(Some(&self.pool))?;
-        self.paged.remove_dead(None)
+        let is_urgent = || self.stopping() || self.pool.lacks_room() || self.page_out.is_asked();
+        self.segments.remove_dead(Some(&self.pool), &is_urgent)?;
+        self.paged.remove_dead(None, &is_urgent)
     }
 
     /// Makes the state of every store durable, in sets of bounded size.

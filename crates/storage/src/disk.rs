@@ -9,6 +9,8 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
+use std::time::Instant;
 
 use rustix::fs::OFlags;
 
@@ -42,8 +44,9 @@ pub trait Disk: Send + Sync + Debug {
     }
     /// Removes a name, and the file with its last one; durable after `sync_dir`.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// As `remove`, for a large file that nobody reads any more. May take longer, so that others need not wait.
-    fn remove_gently(&self, path: &Path) -> io::Result<()> {
+    /// As `remove`, for a large file that nobody reads any more. May take longer, so that others need not wait:
+    /// until it is urgent.
+    fn remove_gently(&self, path: &Path, _is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         self.remove(path)
     }
     /// Makes creations, renames and removals in the directory durable.
@@ -120,7 +123,7 @@ pub(crate) fn write_all_at(
 }
 
 /// What [`Disk::remove_gently`] gives back at a time.
-const FREED_AT_ONCE_BYTES: u64 = 2 << 20;
+const FREED_AT_ONCE_BYTES: u64 = 512 << 10;
 
 /// The file system of the machine.
 #[derive(Debug, Clone, Copy, Default)]
@@ -197,8 +200,9 @@ impl Disk for RealDisk {
         std::fs::remove_file(path)
     }
 
-    /// A device that is told of all freed blocks at once keeps the journal waiting for tens of milliseconds.
-    fn remove_gently(&self, path: &Path) -> io::Result<()> {
+    /// A device that is told of all freed blocks at once keeps the journal waiting for tens of milliseconds, and so
+    /// does one that is told of piece after piece without a break. So it is left to others half of the time.
+    fn remove_gently(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         let file = self.open(path)?;
         self.remove(path)?;
         let steps = file.len()?.div_ceil(FREED_AT_ONCE_BYTES);
@@ -209,9 +213,13 @@ impl Disk for RealDisk {
         // If its name came back after a crash, it would have to be whole.
         self.sync_dir(dir)?;
         // What cannot be cut off goes when the file is closed.
-        let _ = (1..steps)
-            .rev()
-            .try_for_each(|left| file.set_len(left * FREED_AT_ONCE_BYTES));
+        for left in (1..steps).rev() {
+            let began = Instant::now();
+            if is_urgent() || file.set_len(left * FREED_AT_ONCE_BYTES).is_err() {
+                break;
+            }
+            thread::sleep(began.elapsed());
+        }
         Ok(())
     }
 
@@ -277,10 +285,22 @@ mod tests {
         let file = RealDisk.create(&one).unwrap();
         file.set_len(3 * FREED_AT_ONCE_BYTES).unwrap();
         RealDisk.link(&one, &other).unwrap();
-        RealDisk.remove_gently(&one).unwrap();
+        RealDisk.remove_gently(&one, &|| false).unwrap();
         assert_eq!(file.len().unwrap(), 3 * FREED_AT_ONCE_BYTES);
-        RealDisk.remove_gently(&other).unwrap();
+        RealDisk.remove_gently(&other, &|| false).unwrap();
         assert_eq!(file.len().unwrap(), FREED_AT_ONCE_BYTES);
         assert!(RealDisk.list(dir.path()).unwrap().is_empty());
+    }
+
+    #[test]
+    fn what_is_left_of_a_file_goes_at_once_when_it_becomes_urgent() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("one");
+        let file = RealDisk.create(&path).unwrap();
+        file.set_len(9 * FREED_AT_ONCE_BYTES).unwrap();
+        let is_urgent = || file.len().unwrap() <= 7 * FREED_AT_ONCE_BYTES;
+        RealDisk.remove_gently(&path, &is_urgent).unwrap();
+        assert_eq!(file.len().unwrap(), 7 * FREED_AT_ONCE_BYTES);
+        assert_eq!(file.names().unwrap(), 0);
     }
 }

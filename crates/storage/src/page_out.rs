@@ -20,6 +20,10 @@ impl PageOut {
         *kept = keep_bytes.min(*kept);
     }
 
+    pub(crate) fn is_asked(&self) -> bool {
+        !self.0.lock().is_empty()
+    }
+
     pub(crate) fn take(&self) -> Option<(StoreId, u64)> {
         self.0.lock().pop_first()
     }

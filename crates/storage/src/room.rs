@@ -137,8 +137,8 @@ impl Disk for PatientDisk {
         self.disk.remove(path)
     }
 
-    fn remove_gently(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove_gently(path)
+    fn remove_gently(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
+        self.disk.remove_gently(path, is_urgent)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {

@@ -280,14 +280,25 @@ impl SegmentStore {
 
     /// Removes the segments in which nothing lives. Those that were journal files go back to the journal, if
     /// it has use for them.
-    pub(crate) fn remove_dead(&self, journal: Option<&Pool>) -> Result<()> {
-        for key in mem::take(&mut *self.dead.lock()) {
-            self.remove_if_dead(key, journal)?;
+    pub(crate) fn remove_dead(
+        &self,
+        journal: Option<&Pool>,
+        is_urgent: &dyn Fn() -> bool,
+    ) -> Result<()> {
+        // Apart from the loop, which would keep the lock: whoever empties a segment needs it.
+        let dead = mem::take(&mut *self.dead.lock());
+        for key in dead {
+            self.remove_if_dead(key, journal, is_urgent)?;
         }
         Ok(())
     }
 
-    fn remove_if_dead(&self, key: Key, journal: Option<&Pool>) -> Result<()> {
+    fn remove_if_dead(
+        &self,
+        key: Key,
+        journal: Option<&Pool>,
+        is_urgent: &dyn Fn() -> bool,
+    ) -> Result<()> {
         let Some(held) = self.store(key.0) else {
             return Ok(());
         };
@@ -305,7 +316,7 @@ impl SegmentStore {
         let path = self.files.path(key);
         let heir = journal.filter(|_| is_adopted);
         if !heir.map_or(Ok(false), |journal| journal.take_back(&path))? {
-            match self.files.disk().remove_gently(&path) {
+            match self.files.disk().remove_gently(&path, is_urgent) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed.during("remove", &path)?,
             }
@@ -488,5 +499,39 @@ impl StoreUsage {
             dead_bytes: self.dead_bytes + other.dead_bytes,
             file_bytes: self.file_bytes + other.file_bytes,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::disk::RealDisk;
+
+    #[test]
+    fn nobody_who_releases_waits_for_the_removal_of_other_segments() -> Result<()> {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (disk, options) = (Arc::new(RealDisk), Options::default());
+        let segments =
+            SegmentStore::open(disk, dir.path(), Tier::Durable, &options, Arc::default())?;
+        let (store, body) = (StoreId(1), vec![0; 2 << 20]);
+        let item = Item {
+            id: 1,
+            attributes: 0,
+            parts: &[&body],
+        };
+        let places = segments.append(store, &[item])?;
+        segments.sync(&[store])?;
+        segments.release(store, &places);
+        let was_locked = Cell::new(None);
+        segments.remove_dead(None, &|| {
+            was_locked.set(Some(
+                segments.dead.is_locked() || segments.stores.is_locked(),
+            ));
+            true
+        })?;
+        assert_eq!(was_locked.get(), Some(false));
+        Ok(())
     }
 }

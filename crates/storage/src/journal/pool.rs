@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::blocks::Blocks;
 use super::landmarks::Landmarks;
@@ -187,7 +187,9 @@ impl Pool {
         files.next = FileId(id.0 + 1);
         files.used_bytes += capacity;
         let recycled = files.free.pop();
-        self.remove_surplus(&mut files)?;
+        while let Some(surplus) = files.take_surplus(self.bytes_max) {
+            self.remove(surplus)?;
+        }
         drop(files);
         self.prepare(id, capacity, recycled).map(Some)
     }
@@ -264,7 +266,11 @@ impl Pool {
     pub(crate) fn lend(&self) -> Result<bool> {
         let mut files = self.files.lock();
         files.lent_bytes = self.file_bytes / 2;
-        self.remove_surplus(&mut files)?;
+        while let Some(surplus) = files.take_surplus(self.bytes_max) {
+            let path = free_path(&self.dir, surplus.id);
+            let remove = || self.disk.remove_gently(&path, &|| self.lacks_room());
+            MutexGuard::unlocked(&mut files, remove).during("remove", &path)?;
+        }
         Ok(files.taken_bytes() <= self.bytes_max)
     }
 
@@ -276,14 +282,10 @@ impl Pool {
         }
     }
 
-    fn remove_surplus(&self, files: &mut Files) -> Result<()> {
-        while files.free_bytes() + files.taken_bytes() > self.bytes_max {
-            let Some(surplus) = files.free.pop() else {
-                break;
-            };
-            self.remove(surplus)?;
-        }
-        Ok(())
+    /// Whether the journal waits for a file, or the disk is nearly full.
+    pub(crate) fn lacks_room(&self) -> bool {
+        let files = self.files.lock();
+        files.starved || files.frugal
     }
 
     /// The oldest sealed file holds nothing of value any more.
@@ -380,6 +382,12 @@ impl Pool {
 impl Files {
     fn free_bytes(&self) -> u64 {
         self.free.iter().map(|file| file.bytes).sum()
+    }
+
+    /// A free file for which there is no room any more.
+    fn take_surplus(&mut self, bytes_max: u64) -> Option<FreeFile> {
+        let is_over = self.free_bytes() + self.taken_bytes() > bytes_max;
+        self.free.pop_if(|_| is_over)
     }
 
     /// What free files may not take.
