@@ -189,6 +189,16 @@ impl<'a> Method<'a> {
         whole(publish, &reader)
     }
 
+    /// A `basic.deliver` whose names are not looked at; `None` for anything else.
+    #[inline]
+    #[must_use]
+    pub fn raw_deliver(payload: &'a [u8]) -> Option<BasicDeliver<&'a [u8]>> {
+        let mut reader = Reader::new(payload);
+        let ids = (reader.u16()?, reader.u16()?);
+        let deliver = BasicDeliver::read(&mut reader).filter(|_| ids == (BASIC_CLASS_ID, 60));
+        whole(deliver, &reader)
+    }
+
     /// A sound `basic.ack`; `None` for anything else, which is not decoded.
     #[inline]
     #[must_use]

@@ -14,7 +14,7 @@ const SETTLED: u64 = 0;
 /// The publishes that await their confirm.
 #[derive(Debug)]
 pub(crate) struct ConfirmWindow {
-    /// Publish time by tag modulo its length; [`SETTLED`] where none is awaited.
+    /// Publish time by tag modulo its length, a power of two; [`SETTLED`] where none is awaited.
     published_ns: Box<[u64]>,
     window: u64,
     open: u64,
@@ -36,7 +36,9 @@ pub(crate) enum ConfirmFault {
 impl ConfirmWindow {
     pub(crate) fn new(window: u32) -> Self {
         let window = u64::from(window.clamp(1, CONFIRM_WINDOW_MAX));
-        let slots = (window * SLOTS_PER_MESSAGE).max(SLOTS_MIN);
+        let slots = (window * SLOTS_PER_MESSAGE)
+            .max(SLOTS_MIN)
+            .next_power_of_two();
         Self {
             published_ns: vec![SETTLED; slots as usize].into(),
             window,
@@ -112,7 +114,7 @@ impl ConfirmWindow {
     }
 
     fn slot(&self, tag: u64) -> usize {
-        (tag % self.published_ns.len() as u64) as usize
+        tag as usize & (self.published_ns.len() - 1)
     }
 }
 

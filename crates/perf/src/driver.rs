@@ -259,7 +259,10 @@ fn wake_up<'a>(
 
 fn hand_over(frame: &Frame<'_>, role: &mut Role, turn: &mut Turn<'_>) -> Result<(), ClientFault> {
     match frame.kind {
-        FrameKind::Method => role.on_method(Method::decode(frame.payload)?, turn),
+        FrameKind::Method => match (role, Method::raw_deliver(frame.payload)) {
+            (Role::Consumer(consumer), Some(deliver)) => consumer.on_deliver(&deliver),
+            (role, _) => role.on_method(Method::decode(frame.payload)?, turn),
+        },
         FrameKind::Header => {
             let header = ContentHeader::decode(frame.payload)?;
             role.on_header(header.body_size, turn);

@@ -221,7 +221,10 @@ impl OrderCheck {
     /// Notes a delivery that is not marked as redelivered.
     pub(crate) fn note(&mut self, sighting: &Sighting) {
         let key = (sighting.queue, sighting.producer);
-        let highest = self.highest.entry(key).or_insert(sighting.sequence);
+        let Some(highest) = self.highest.get_mut(&key) else {
+            self.highest.insert(key, sighting.sequence);
+            return;
+        };
         if sighting.sequence < *highest {
             self.reordered += 1;
         } else {

@@ -62,6 +62,7 @@ impl Input {
     }
 
     /// The next whole frame.
+    #[inline(always)]
     pub(crate) fn next_frame(&mut self) -> Result<Option<Frame<'_>>, ClientFault> {
         let unread = &self.bytes[self.start..self.end];
         let Some((frame, consumed)) = self.decoder.next(unread)? else {
@@ -333,6 +334,7 @@ impl Connection {
 }
 
 /// The fault that a close method means.
+#[inline(always)]
 pub(crate) fn closing_fault(frame: &Frame<'_>) -> Option<ClientFault> {
     const CONNECTION_CLOSE: (u16, u16) = (10, 50);
     const CHANNEL_CLOSE: (u16, u16) = (20, 40);
@@ -344,6 +346,11 @@ pub(crate) fn closing_fault(frame: &Frame<'_>) -> Option<ClientFault> {
     if ids != CONNECTION_CLOSE && ids != CHANNEL_CLOSE {
         return None;
     }
+    read_close(frame)
+}
+
+#[cold]
+fn read_close(frame: &Frame<'_>) -> Option<ClientFault> {
     let Ok(Method::Other(other)) = Method::decode(frame.payload) else {
         return None;
     };

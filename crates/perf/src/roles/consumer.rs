@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use amqp::protocol::{AMQPClass, basic, channel};
-use amqp::{BasicAck, BasicNack, Method, encode_ack, encode_method, encode_nack};
+use amqp::{BasicAck, BasicDeliver, BasicNack, Method, encode_ack, encode_method, encode_nack};
 
 use super::incoming::{Arrived, Delivery, Incoming};
 use super::service::Service;
@@ -195,12 +195,7 @@ impl Consumer {
         turn: &mut Turn<'_>,
     ) -> Result<(), ClientFault> {
         match method {
-            Method::BasicDeliver(deliver) => {
-                let queue = self.queue_of(deliver.consumer_tag)?;
-                self.incoming
-                    .begin(deliver.delivery_tag, deliver.redelivered, queue);
-                Ok(())
-            }
+            Method::BasicDeliver(deliver) => self.on_deliver(&deliver),
             Method::BasicGetOk(get_ok) => {
                 let queue = self.plan.queues[self.next_get].0;
                 self.next_queue();
@@ -212,6 +207,20 @@ impl Consumer {
             Method::Other(other) => self.on_other(&other.call, turn),
             other => Err(ClientFault::unexpected(format!("{other:?}"), "a delivery")),
         }
+    }
+
+    #[inline(always)]
+    pub(crate) fn on_deliver(
+        &mut self,
+        deliver: &BasicDeliver<impl AsRef<[u8]>>,
+    ) -> Result<(), ClientFault> {
+        let queue = match self.plan.queues.as_slice() {
+            [(queue, _)] => *queue,
+            _ => queue_of(deliver.consumer_tag.as_ref())?,
+        };
+        self.incoming
+            .begin(deliver.delivery_tag, deliver.redelivered, queue);
+        Ok(())
     }
 
     fn on_other(&mut self, call: &AMQPClass, turn: &mut Turn<'_>) -> Result<(), ClientFault> {
@@ -258,16 +267,6 @@ impl Consumer {
         self.next_get = (self.next_get + 1) % self.plan.queues.len();
     }
 
-    /// The consumer tag is the queue's number.
-    fn queue_of(&self, consumer_tag: &str) -> Result<u32, ClientFault> {
-        if let [(queue, _)] = self.plan.queues.as_slice() {
-            return Ok(*queue);
-        }
-        consumer_tag
-            .parse()
-            .map_err(|_| ClientFault::unexpected(consumer_tag, "one of our consumer tags"))
-    }
-
     pub(crate) fn on_header(&mut self, body_bytes: u64, turn: &mut Turn<'_>) {
         let arrived = self.incoming.header(body_bytes);
         self.take_unless_closing(arrived, turn);
@@ -279,6 +278,7 @@ impl Consumer {
     }
 
     /// After close was sent, what still comes is not kept: it goes back to its queue.
+    #[inline(always)]
     fn take_unless_closing(&mut self, arrived: Option<Arrived>, turn: &mut Turn<'_>) {
         if let Some(arrived) = arrived
             && !matches!(self.stage, Stage::Closing { .. })
@@ -287,6 +287,7 @@ impl Consumer {
         }
     }
 
+    #[inline(always)]
     fn take(&mut self, arrived: Arrived, turn: &mut Turn<'_>) {
         let counts = &mut turn.tally.counts;
         let mut delivery = arrived.delivery;
@@ -321,6 +322,7 @@ impl Consumer {
         }
     }
 
+    #[inline(always)]
     fn settle(&mut self, delivery: Delivery, turn: &mut Turn<'_>) {
         if self.wants_back(delivery) {
             let nack = BasicNack {
@@ -434,6 +436,13 @@ impl Consumer {
     pub(crate) fn reordered(&self) -> u64 {
         self.order.reordered()
     }
+}
+
+/// The consumer tag is the queue's number.
+fn queue_of(consumer_tag: &[u8]) -> Result<u32, ClientFault> {
+    let tag = String::from_utf8_lossy(consumer_tag);
+    tag.parse()
+        .map_err(|_| ClientFault::unexpected(&*tag, "one of our consumer tags"))
 }
 
 #[cfg(test)]

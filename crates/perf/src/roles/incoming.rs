@@ -55,6 +55,7 @@ impl Incoming {
     }
 
     /// The header came; an empty body makes the delivery whole.
+    #[inline(always)]
     pub(super) fn header(&mut self, body_bytes: u64) -> Option<Arrived> {
         let partial = self.0.as_mut()?;
         partial.arrived.body_bytes = usize::try_from(body_bytes).unwrap_or(usize::MAX);
@@ -62,6 +63,7 @@ impl Incoming {
     }
 
     /// A piece of the body came; compared with `filler` if there is one.
+    #[inline(always)]
     pub(super) fn piece(&mut self, piece: &[u8], filler: Option<&Filler>) -> Option<Arrived> {
         let Partial { arrived, got_bytes } = self.0.as_mut()?;
         if *got_bytes == 0 {
@@ -75,6 +77,7 @@ impl Incoming {
         self.whole()
     }
 
+    #[inline(always)]
     fn whole(&mut self) -> Option<Arrived> {
         let whole = |partial: &mut Partial| partial.got_bytes >= partial.arrived.body_bytes;
         self.0.take_if(whole).map(|partial| partial.arrived)
