@@ -30,6 +30,7 @@ mod torrent;
 
 mod out_buffer;
 mod outbox;
+mod outgoing;
 mod pace;
 mod writer;
 

@@ -1,7 +1,7 @@
 //! A connection's way out: frames are encoded straight into the buffer that the writer sends.
 //!
 //! Everybody who has something to say to the client (the broker's deliveries and confirms, the
-//! connection's replies) appends under one short lock; nobody waits. Knows encoders and bounds,
+//! connection's replies) appends under one short lock; nobody waits. Knows bounds,
 //! not the socket.
 
 use std::io::{self, IoSlice};
@@ -9,13 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use amqp::protocol::AMQPClass;
-use amqp::{
-    BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicReturn, Content, ContentByReference,
-    FrameEncoder, HEARTBEAT_FRAME, Properties, ReplyCode, encode_ack, encode_method, encode_nack,
-    octets_of,
-};
+use amqp::{BasicGetOk, FrameEncoder, HEARTBEAT_FRAME, encode_method};
 use broker::{Fillable, MessageView, OUTBOX_MARK, Outbox, Outgoing, Sent};
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
@@ -23,10 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::low_water::{LowWater, MUCH_BYTES};
 use crate::out_buffer::OutBuffer;
-use crate::reply;
-
-/// Bodies from this size on are referenced, not copied.
-pub(crate) const SHARED_BODY_BYTES_MIN: usize = 8 << 10;
+use crate::outgoing;
 
 /// Waiting bytes from which the connection is not read: the broker stops dispatching at its own
 /// mark far below, so what piles up here answers what the client sends without reading.
@@ -37,7 +30,7 @@ pub(crate) const OUTBOX_PAUSE_BYTES: usize = 64 << 20;
 pub(crate) const OUTBOX_BYTES_MAX: usize = 128 << 20;
 
 /// Up to so many bytes are written by the thread that ends a turn; more are worth a writer's wake-up.
-const WRITTEN_AT_ONCE_BYTES_MAX: usize = 64 << 10;
+const WRITTEN_AT_ONCE_BYTES_MAX: usize = 128 << 10;
 
 /// More are written behind the other outboxes of the turn.
 const BULKY_BYTES: usize = 4 << 10;
@@ -186,15 +179,7 @@ impl FrameOutbox {
         message: &MessageView<'_>,
     ) {
         self.append(|state| {
-            let buffer = &mut state.waiting;
-            if !is_shared(message) {
-                self.encoder
-                    .get_ok(buffer.small(), channel, get_ok, content(message));
-                return;
-            }
-            let (small, place) = buffer.splicing(message.owner, message.body);
-            self.encoder
-                .get_ok_spliced(small, channel, get_ok, by_reference(message), place);
+            outgoing::encode_get_ok(&self.encoder, &mut state.waiting, channel, get_ok, message);
         });
     }
 
@@ -381,132 +366,10 @@ impl Outbox for FrameOutbox {
 
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize {
         self.append(|state| {
-            if state.sealed {
-                return;
-            }
-            for item in out {
-                encode(&self.encoder, &mut state.waiting, channel, item);
+            if !state.sealed {
+                outgoing::encode_all(&self.encoder, &mut state.waiting, channel, out);
             }
         })
-    }
-}
-
-fn encode(encoder: &FrameEncoder, buffer: &mut OutBuffer, channel: u16, item: &Outgoing<'_>) {
-    match item {
-        Outgoing::Deliver {
-            consumer_tag,
-            delivery_tag,
-            redelivered,
-            message,
-        } => {
-            let deliver = BasicDeliver {
-                consumer_tag: consumer_tag.as_bytes(),
-                delivery_tag: *delivery_tag,
-                redelivered: *redelivered,
-                exchange: message.exchange.as_bytes(),
-                routing_key: &octets_of(message.routing_key),
-            };
-            encode_deliver(encoder, buffer, channel, &deliver, message);
-        }
-        Outgoing::Ack {
-            delivery_tag,
-            multiple,
-        } => {
-            let ack = BasicAck {
-                delivery_tag: *delivery_tag,
-                multiple: *multiple,
-            };
-            encode_ack(buffer.small(), channel, ack);
-        }
-        Outgoing::Nack {
-            delivery_tag,
-            multiple,
-        } => {
-            // rabbitmq: the requeue bit means nothing here, and is set.
-            let nack = BasicNack {
-                delivery_tag: *delivery_tag,
-                multiple: *multiple,
-                requeue: true,
-            };
-            encode_nack(buffer.small(), channel, nack);
-        }
-        // rabbitmq: the text of a return is the bare name.
-        Outgoing::Return { message } => {
-            let why = (ReplyCode::NoRoute.number(), ReplyCode::NoRoute.name());
-            encode_return(encoder, buffer, channel, why, message);
-        }
-        Outgoing::ReturnFull { message, queue } => {
-            let text = format!("queue '{queue}' full");
-            let why = (ReplyCode::ContentTooLarge.number(), text.as_str());
-            encode_return(encoder, buffer, channel, why, message);
-        }
-        Outgoing::CommitOk => encode_method(buffer.small(), channel, &reply::tx_commit_ok()),
-        Outgoing::CancelConsumer { consumer_tag } => {
-            encode_method(buffer.small(), channel, &reply::cancel(consumer_tag));
-        }
-    }
-}
-
-#[inline]
-fn encode_deliver(
-    encoder: &FrameEncoder,
-    buffer: &mut OutBuffer,
-    channel: u16,
-    deliver: &BasicDeliver<&[u8]>,
-    message: &MessageView<'_>,
-) {
-    if !is_shared(message) {
-        encoder.deliver(buffer.small(), channel, deliver, content(message));
-        return;
-    }
-    let (small, place) = buffer.splicing(message.owner, message.body);
-    encoder.deliver_spliced(small, channel, deliver, by_reference(message), place);
-}
-
-fn encode_return(
-    encoder: &FrameEncoder,
-    buffer: &mut OutBuffer,
-    channel: u16,
-    why: (u16, &str),
-    message: &MessageView<'_>,
-) {
-    let returned = BasicReturn {
-        reply_code: why.0,
-        reply_text: why.1.as_bytes(),
-        exchange: &octets_of(message.exchange)[..],
-        routing_key: &octets_of(message.routing_key),
-    };
-    if !is_shared(message) {
-        encoder.return_(buffer.small(), channel, &returned, content(message));
-        return;
-    }
-    let (small, place) = buffer.splicing(message.owner, message.body);
-    encoder.return_spliced(small, channel, &returned, by_reference(message), place);
-}
-
-/// Whether the body is sent by reference. Its owner must really hold it: the slice of another
-/// buffer would not be there to be referenced.
-fn is_shared(message: &MessageView<'_>) -> bool {
-    message.body.len() >= SHARED_BODY_BYTES_MIN && holds(message.owner, message.body)
-}
-
-fn holds(owner: &Bytes, body: &[u8]) -> bool {
-    let (owner, body) = (owner.as_ptr_range(), body.as_ptr_range());
-    owner.start <= body.start && body.end <= owner.end
-}
-
-fn content<'a>(message: &MessageView<'a>) -> Content<'a> {
-    Content {
-        properties: Properties::trusted(message.properties),
-        body: message.body,
-    }
-}
-
-fn by_reference<'a>(message: &MessageView<'a>) -> ContentByReference<'a> {
-    let properties = Properties::trusted(message.properties);
-    ContentByReference {
-        properties,
-        body_bytes: message.body.len(),
     }
 }
 

@@ -503,7 +503,7 @@ impl Drop for Serving {
 }
 
 /// Whether what becomes of a frame may depend on what is declared and permitted. Acks, and what opens and closes,
-/// never wait for that.
+/// wait only behind another frame that does.
 fn depends_on_metadata(frame: &Frame<'_>) -> bool {
     let id = MethodId::of(frame.payload);
     let is_free = id == MethodId::BASIC_ACK || id.class == MethodId::CHANNEL_CLOSE.class;

@@ -62,6 +62,15 @@ pub struct Splice {
     pub body: Range<usize>,
 }
 
+/// Where the first of a row of deliveries was written.
+#[derive(Clone, Debug)]
+pub struct FirstDelivery {
+    channel: u16,
+    method: Range<usize>,
+    /// From the beginning of the frame.
+    tag_at: usize,
+}
+
 impl FrameEncoder {
     /// Takes the negotiated frame size in bytes, envelope included; 0 sets no limit.
     #[must_use]
@@ -90,6 +99,44 @@ impl FrameEncoder {
         reserve(out, deliver.frame_bytes(), content);
         deliver.put(out, channel);
         self.put_content(out, channel, content);
+    }
+
+    /// Begins a row of deliveries that differ in tag and content only, with this one.
+    #[inline]
+    pub fn deliver_first<S: AsRef<[u8]>>(
+        &self,
+        out: &mut Vec<u8>,
+        channel: u16,
+        deliver: &BasicDeliver<S>,
+        content: Content<'_>,
+    ) -> FirstDelivery {
+        let at = out.len();
+        self.deliver(out, channel, deliver, content);
+        FirstDelivery {
+            channel,
+            method: at..at + deliver.frame_bytes(),
+            tag_at: method_frame_bytes(0, &[deliver.consumer_tag.as_ref()]) - 1,
+        }
+    }
+
+    /// One more of a row: its method frame is copied from the first.
+    ///
+    /// # Panics
+    /// The first one is not in `out` any more.
+    #[inline]
+    pub fn deliver_next(
+        &self,
+        out: &mut Vec<u8>,
+        first: &FirstDelivery,
+        delivery_tag: u64,
+        content: Content<'_>,
+    ) {
+        let tag_at = out.len() + first.tag_at;
+        out.extend_from_within(first.method.clone());
+        if let Some(tag) = out.get_mut(tag_at..).and_then(<[u8]>::first_chunk_mut) {
+            *tag = delivery_tag.to_be_bytes();
+        }
+        self.put_content(out, first.channel, content);
     }
 
     /// `basic.get-ok` with its content.
@@ -187,7 +234,7 @@ impl FrameEncoder {
 
     // rabbitmq: a header frame may be larger than the negotiated size; it is never split. An
     // empty body has no frame.
-    #[inline]
+    #[inline(always)]
     fn put_content(&self, out: &mut Vec<u8>, channel: u16, content: Content<'_>) {
         put_content_header(out, channel, content.properties, content.body.len());
         for piece in content.body.chunks(self.body_bytes_max) {

@@ -37,8 +37,8 @@ pub use basic::{
 pub use content_header::{BASIC_CLASS_ID, ContentHeader, ContentHeaderFault};
 pub use decoder::FrameDecoder;
 pub use encoder::{
-    Content, ContentByReference, FrameEncoder, HEARTBEAT_FRAME, Splice, encode_ack, encode_method,
-    encode_method_with_table, encode_nack, encode_reject,
+    Content, ContentByReference, FirstDelivery, FrameEncoder, HEARTBEAT_FRAME, Splice, encode_ack,
+    encode_method, encode_method_with_table, encode_nack, encode_reject,
 };
 pub use frame::{
     FRAME_END, FRAME_ENVELOPE_BYTES, Frame, FrameFault, FrameKind, PROTOCOL_HEADER, ProtocolHeader,

@@ -11,6 +11,7 @@ pub mod definitions;
 pub mod exchange;
 pub mod expiration;
 pub mod flow;
+pub mod in_place;
 pub mod metadata;
 pub mod names;
 pub mod pattern;

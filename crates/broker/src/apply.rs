@@ -19,6 +19,7 @@ use crate::content::Batch;
 use crate::durability::group_of;
 use crate::node::Node;
 use crate::origin::{self, Origin};
+use crate::placements::Placements;
 use crate::queue::{After, Arrival, Queue, resident};
 use crate::record::{self, Command, Commands, EntryMeta, Lengths};
 use crate::recovery;
@@ -49,10 +50,8 @@ fn ordinal(id: EntryId) -> usize {
     (id.0 & ((1 << ORDINAL_BITS) - 1)) as usize
 }
 
-/// A message of the batch on its way into one queue.
-#[derive(Clone, Copy)]
-struct Placement {
-    queue: u64,
+/// A message of the batch on its way into its queues.
+struct Published {
     ordinal: usize,
     meta: EntryMeta,
     blob_at: u32,
@@ -61,9 +60,8 @@ struct Placement {
 }
 
 /// What the messages of a batch are.
-#[derive(Default)]
-struct Contents {
-    placements: Vec<Placement>,
+struct Contents<'a> {
+    placements: Placements<'a, Published>,
     /// Bytes of all messages.
     bytes: usize,
     /// Messages that go to several queues.
@@ -149,12 +147,13 @@ impl QueueGroup {
         node.replication.as_ref()?.early(node, queue, record)
     }
 
-    /// Notes which stores a batch touches and lists where its messages go, grouped by queue. `publishes`
+    /// Notes which stores a batch touches and lists where its messages go. `publishes`
     /// is how many there are, if that is known.
-    fn read(&self, node: &Node, entry: &CommittedEntry, publishes: usize) -> Contents {
+    fn read<'a>(&self, node: &Node, entry: &'a CommittedEntry, publishes: usize) -> Contents<'a> {
         let mut contents = Contents {
-            placements: Vec::with_capacity(publishes),
-            ..Contents::default()
+            placements: Placements::with_capacity(publishes),
+            bytes: 0,
+            shared: Vec::new(),
         };
         let Contents {
             placements,
@@ -179,14 +178,14 @@ impl QueueGroup {
                 }) => {
                     let blob = &entry.payload[blob_at as usize..][..blob_len as usize];
                     if let Some(lengths) = record::blob_lengths(blob) {
-                        placements.extend(targets.iter().map(|queue| Placement {
-                            queue,
+                        let message = Published {
                             ordinal: publishes,
                             meta,
                             blob_at,
                             blob_len,
                             lengths,
-                        }));
+                        };
+                        placements.add(targets, message);
                     }
                     if targets.iter().len() > 1 {
                         shared.push((blob_at, AtomicU32::new(0)));
@@ -207,13 +206,6 @@ impl QueueGroup {
                     break;
                 }
             }
-        }
-        // Usually all go to one queue already. Stable: order within a queue is that of the log.
-        if placements
-            .windows(2)
-            .any(|pair| pair[0].queue > pair[1].queue)
-        {
-            placements.sort_by_key(|placement| placement.queue);
         }
         contents
     }
@@ -250,18 +242,18 @@ impl StateMachine for QueueGroup {
         let now = clock::now();
         node.ages.note(self.stream, entry.index, now);
         let Contents {
-            placements,
+            mut placements,
             bytes,
             shared,
         } = self.read(&node, &entry, origin::messages(&origins));
         let batch = Arc::new(Batch {
-            bytes: entry.payload,
+            bytes: entry.payload.clone(),
             at: entry.at,
             shared: shared.into(),
         });
         let mut rejected: Vec<usize> = Vec::new();
-        for run in placements.chunk_by(|a, b| a.queue == b.queue) {
-            let id = QueueId(run[0].queue);
+        for (queue, run) in placements.by_queue() {
+            let id = QueueId(queue);
             node.files.note(entry.at, self.stream, entry.index, id);
             let found = node.queue(id).or_else(|| {
                 let record = ReplayedRecord {
@@ -274,24 +266,25 @@ impl StateMachine for QueueGroup {
             });
             let Some(queue) = found else {
                 if node.ended_empty.has(id) {
-                    rejected.extend(run.iter().map(|new| new.ordinal));
+                    rejected.extend(run.map(|new| new.ordinal));
                 }
                 continue;
             };
             let mut after = After::default();
-            let arrivals = run.iter().map(|new| Arrival {
+            let arrivals = run.clone().map(|new| Arrival {
                 id: Some(entry_id(entry.index, new.ordinal)),
                 meta: new.meta,
                 bytes: queue.logical_bytes(new.lengths),
                 content: resident(&batch, new.blob_at, new.blob_len),
             });
             queue.enqueue(&node, now, arrivals, &mut after);
+            let mut ids = run.clone().map(|new| entry_id(entry.index, new.ordinal));
             if run
-                .iter()
+                .clone()
                 .any(|new| !keeps(queue.kind, new.meta.persistent))
+                && let Some(first) = ids.next()
             {
-                let id = |ordinal| entry_id(entry.index, ordinal);
-                let (first, last) = (id(run[0].ordinal), id(run[run.len() - 1].ordinal));
+                let last = ids.next_back().unwrap_or(first);
                 node.leftovers.note(&batch, queue.id, first, last, now);
             }
             rejected.extend(after.refused.drain(..).map(ordinal));

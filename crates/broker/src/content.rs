@@ -27,11 +27,17 @@ impl Batch {
     }
 
     /// How many queues have the message in memory; `None` for one that only one queue can have.
-    pub(crate) fn shared(&self, at: u32) -> Option<&AtomicU32> {
+    /// Messages come and go in their order, so the one at `next` is tried first, and `next` is moved behind it.
+    #[inline]
+    pub(crate) fn shared(&self, at: u32, next: &mut u32) -> Option<&AtomicU32> {
         if self.shared.is_empty() {
             return None;
         }
-        let found = self.shared.binary_search_by_key(&at, |(at, _)| *at).ok()?;
+        let found = match self.shared.get(*next as usize) {
+            Some((guess, _)) if *guess == at => *next as usize,
+            _ => self.shared.binary_search_by_key(&at, |(at, _)| *at).ok()?,
+        };
+        *next = found as u32 + 1;
         Some(&self.shared[found].1)
     }
 }

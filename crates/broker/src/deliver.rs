@@ -4,8 +4,11 @@
 use std::sync::Arc;
 
 use amqp::{Properties, PropertiesBuilder, Value};
-use broker_core::queue::{ConsumerId, Delivery, Effect, EntryId};
+use broker_core::queue::{ConsumerId, Delivery, Effect, EntryId, QueueMachine};
 use broker_core::settings::QueueKind;
+use broker_core::{ConsumerTag, in_place};
+use bytes::Bytes;
+use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use crate::content::{Content, LoadedBlob};
@@ -13,28 +16,18 @@ use crate::firehose::TraceCopy;
 use crate::holder::Holder;
 use crate::node::Node;
 use crate::observe::QueueTraffic;
-use crate::outbox::{MessageView, OUTBOX_MARK, Outgoing};
+use crate::outbox::{OUTBOX_MARK, Outgoing};
 use crate::queue::{Queue, QueueState, Unreadable};
 use crate::record::Blob;
 
-/// A delivery with its bytes at hand.
+/// Deliveries with their bytes at hand.
 struct Ready<'a> {
-    delivery: &'a Delivery<Content>,
-    message: MessageView<'a>,
-    /// The property block where the broker had to add its counters.
-    properties: Option<Vec<u8>>,
-}
-
-impl Ready<'_> {
-    fn view(&self) -> MessageView<'_> {
-        MessageView {
-            properties: self
-                .properties
-                .as_deref()
-                .unwrap_or(self.message.properties),
-            ..self.message
-        }
-    }
+    deliveries: Vec<&'a Delivery<Content>>,
+    /// One for each, as yet without its tag.
+    out: Vec<Outgoing<'a>>,
+    /// Property blocks that differ from the stored ones, by their place in `out`.
+    edited: Vec<(usize, Vec<u8>)>,
+    unreadable: Vec<Unreadable>,
 }
 
 /// Carries out the deliveries among these effects, in their order; what the firehose tells of them
@@ -50,90 +43,127 @@ pub(crate) fn deliver(
         Effect::Deliver(delivery) => Some(delivery),
         _ => None,
     });
-    let count = deliveries.clone().count();
-    let mut unreadable = Vec::new();
-    if count == 0 {
-        return unreadable;
+    if deliveries.clone().next().is_none() {
+        return Vec::new();
     }
-    let read = read_stored(queue, node, state, deliveries.clone());
-    let mut read = read.iter();
-    let mut ready = Vec::with_capacity(count);
-    let mut names = ("", "");
-    for delivery in deliveries {
-        match prepare(queue, delivery, &mut read, names) {
-            Some(found) => {
-                names = (found.message.exchange, found.message.routing_key);
-                let Delivery {
-                    no_ack,
-                    redelivered,
-                    ..
-                } = *delivery;
-                state.traffic.delivered(no_ack, redelivered);
-                ready.push(found);
-            }
-            None => unreadable.push(Unreadable::of(delivery)),
+    let mut read = Vec::new();
+    let mut count = 0;
+    for delivery in deliveries.clone() {
+        // Read before its place is given back.
+        if let Some((tier, location)) = delivery.content.place() {
+            let ahead = state.read_ahead.get_or_insert_default();
+            read.push(node.read_ahead(queue.store(), tier, location, ahead.of(tier)));
         }
         queue.leaves(node, state, delivery);
+        count += 1;
     }
     // Whoever has what needs no ack may ask the next moment whether the log knows that it has left.
     queue.tell_gone(node, state);
-    let is_traced = node.firehose.runs_in(&queue.vhost);
-    for run in ready.chunk_by(|a, b| a.delivery.holder == b.delivery.holder) {
-        let Some(holder) = state.holders.get(&run[0].delivery.holder).cloned() else {
+    let Ready {
+        deliveries,
+        mut out,
+        edited,
+        unreadable,
+    } = prepare(queue.kind, &state.tags, (deliveries, count), &read);
+    for (at, properties) in &edited {
+        if let Outgoing::Deliver { message, .. } = &mut out[*at] {
+            message.properties = properties;
+        }
+    }
+    let mut rest = &mut out[..];
+    for run in deliveries.chunk_by(|a, b| a.holder == b.holder) {
+        let out = rest.split_off_mut(..run.len()).unwrap_or_default();
+        let Some(holder) = state.holders.get(&run[0].holder) else {
             continue;
         };
         // The node that a guest comes from tells of it.
-        if is_traced && !holder.session.is_guest() {
-            copies.extend(run.iter().filter_map(|ready| {
-                let redelivered = ready.delivery.redelivered;
-                let queue = queue.name.as_str();
-                TraceCopy::delivered(node, &holder, &ready.view(), queue, redelivered)
-            }));
+        if node.firehose.runs_in(&queue.vhost) && !holder.session.is_guest() {
+            copies.extend(out.iter().filter_map(|one| trace(node, holder, queue, one)));
         }
-        hand_over(queue, state, &holder, run);
+        if hand_over(queue, holder, run, out, &mut state.traffic) > OUTBOX_MARK {
+            pause_until_drained(queue, &mut state.machine, holder, run);
+        }
         keep_taken(queue, node, run);
     }
     unreadable
 }
 
+fn trace(node: &Node, holder: &Holder, queue: &Queue, out: &Outgoing<'_>) -> Option<TraceCopy> {
+    let Outgoing::Deliver {
+        redelivered,
+        message,
+        ..
+    } = out
+    else {
+        return None;
+    };
+    TraceCopy::delivered(node, holder, message, queue.name.as_str(), *redelivered)
+}
+
 /// Deliveries that need no ack are settled when they leave, for clients of other nodes as well: those nodes take them
 /// even if they arrive when somebody else leads.
-fn keep_taken(queue: &Queue, node: &Node, run: &[Ready<'_>]) {
+fn keep_taken(queue: &Queue, node: &Node, run: &[&Delivery<Content>]) {
     let Some(replication) = &node.replication else {
         return;
     };
-    let taken = run.iter().filter(|ready| ready.delivery.no_ack);
-    let taken: SmallVec<[EntryId; 32]> = taken.map(|ready| ready.delivery.entry).collect();
+    let taken = run.iter().filter(|delivery| delivery.no_ack);
+    let taken: SmallVec<[EntryId; 32]> = taken.map(|delivery| delivery.entry).collect();
     if !taken.is_empty() {
         node.taken_for_good(queue, &taken, Some(replication.me()));
     }
 }
 
-/// Reads those that lie in segments, in their order; `None` for one that cannot be read.
-fn read_stored<'a>(
-    queue: &Queue,
-    node: &Node,
-    state: &mut QueueState,
-    deliveries: impl Iterator<Item = &'a Delivery<Content>>,
-) -> Vec<Option<LoadedBlob>> {
-    deliveries
-        .filter_map(|delivery| delivery.content.place())
-        .map(|(tier, location)| {
-            let ahead = state.read_ahead.get_or_insert_default();
-            node.read_ahead(queue.store(), tier, location, ahead.of(tier))
-        })
-        .collect()
+/// Finds the parts of so many deliveries. Those that are not in memory were `read`, in their order.
+fn prepare<'a>(
+    kind: QueueKind,
+    tags: &'a FxHashMap<ConsumerId, ConsumerTag>,
+    (deliveries, count): (impl Iterator<Item = &'a Delivery<Content>>, usize),
+    read: &'a [Option<LoadedBlob>],
+) -> Ready<'a> {
+    let mut ready = Ready {
+        deliveries: Vec::with_capacity(count),
+        out: Vec::with_capacity(count),
+        edited: Vec::new(),
+        unreadable: Vec::new(),
+    };
+    let mut read = read.iter();
+    // Those of the delivery before, which most have as well.
+    let (mut names, mut consumer, mut tag) = (("", ""), None, None);
+    for delivery in deliveries {
+        let Some((blob, owner)) = find_blob(&delivery.content, &mut read, names) else {
+            ready.unreadable.push(Unreadable::of(delivery));
+            continue;
+        };
+        names = (blob.exchange, blob.routing_key);
+        if consumer != delivery.consumer {
+            consumer = delivery.consumer;
+            tag = consumer.and_then(|id| Some(tags.get(&id)?.as_str()));
+        }
+        let Some(consumer_tag) = tag else {
+            continue;
+        };
+        if let Some(properties) = shown_properties(kind, delivery, &blob) {
+            ready.edited.push((ready.out.len(), properties));
+        }
+        ready.deliveries.push(delivery);
+        in_place::push(&mut ready.out, || Outgoing::Deliver {
+            consumer_tag,
+            delivery_tag: 0,
+            redelivered: delivery.redelivered,
+            message: blob.view(owner),
+        });
+    }
+    ready
 }
 
-/// One that is not in memory is the next of those that were `read`. `names` are exchange and key of the one before.
+/// A message and what it lies in; `None` if it cannot be read.
 #[inline(always)]
-fn prepare<'a>(
-    queue: &Queue,
-    delivery: &'a Delivery<Content>,
+fn find_blob<'a>(
+    content: &'a Content,
     read: &mut impl Iterator<Item = &'a Option<LoadedBlob>>,
     names: (&'a str, &'a str),
-) -> Option<Ready<'a>> {
-    let (bytes, owner) = match &delivery.content {
+) -> Option<(Blob<'a>, &'a Bytes)> {
+    let (bytes, owner) = match content {
         Content::Resident { batch, at, len } => (
             batch.bytes.get(*at as usize..(*at + *len) as usize)?,
             &batch.bytes,
@@ -143,13 +173,7 @@ fn prepare<'a>(
             (read.slice()?, read.owner())
         }
     };
-    let blob = Blob::parse_expecting(bytes, names)?;
-    let properties = shown_properties(queue.kind, delivery, &blob);
-    Some(Ready {
-        delivery,
-        message: blob.view(owner),
-        properties,
-    })
+    Some((Blob::parse_expecting(bytes, names)?, owner))
 }
 
 /// The header with the keys that no consumer may see.
@@ -211,86 +235,65 @@ fn edited_properties(
     Some(edited.ok()?.build())
 }
 
-/// Gives tags to a run of deliveries of one channel and pushes them, under the channel's lock.
-fn hand_over(queue: &Arc<Queue>, state: &mut QueueState, holder: &Arc<Holder>, run: &[Ready<'_>]) {
+/// Gives tags to a run of deliveries of one channel and pushes them, under the channel's lock. Answers the bytes that
+/// wait in its outbox.
+fn hand_over(
+    queue: &Queue,
+    holder: &Holder,
+    run: &[&Delivery<Content>],
+    out: &mut [Outgoing<'_>],
+    of_queue: &mut QueueTraffic,
+) -> usize {
     let mut deliveries = holder.deliveries.lock();
     if !deliveries.open {
         // The channel's end is on its way to this queue and takes these back.
-        return;
+        return 0;
     }
     deliveries.touch(queue.id);
     let is_guest = holder.session.is_guest();
-    let mut out = Vec::with_capacity(run.len());
-    let mut last: Option<(ConsumerId, &str)> = None;
     let mut had_places = 0;
     let mut traffic = QueueTraffic::default();
-    for ready in run {
-        let Some(consumer) = ready.delivery.consumer else {
+    for (delivery, out) in run.iter().zip(&mut *out) {
+        let Outgoing::Deliver { delivery_tag, .. } = out else {
             continue;
         };
-        let tag = match last {
-            Some((id, tag)) if id == consumer => tag,
-            _ => {
-                let Some(tag) = state.tags.get(&consumer) else {
-                    continue;
-                };
-                tag.as_str()
-            }
-        };
-        last = Some((consumer, tag));
-        traffic.delivered(ready.delivery.no_ack, ready.delivery.redelivered);
-        let delivery_tag = if is_guest {
+        traffic.delivered(delivery.no_ack, delivery.redelivered);
+        let unacked = &mut deliveries.unacked;
+        *delivery_tag = if is_guest {
             // Its own node gives the tag, and keeps it.
-            ready.delivery.entry.0
-        } else if ready.delivery.no_ack {
-            deliveries.unacked.pass().0
+            delivery.entry.0
+        } else if delivery.no_ack {
+            unacked.pass().0
         } else {
             had_places += 1;
-            deliveries
-                .unacked
-                .push(queue.id, ready.delivery.entry, Some(consumer))
-                .0
+            unacked.push(queue.id, delivery.entry, delivery.consumer).0
         };
-        out.push(Outgoing::Deliver {
-            consumer_tag: tag,
-            delivery_tag,
-            redelivered: ready.delivery.redelivered,
-            message: ready.view(),
-        });
     }
+    *of_queue += traffic;
     deliveries.arrived(had_places);
     deliveries.taken.add(queue.id, traffic);
-    let outbox = &holder.session.options.outbox;
-    let waiting = outbox.push(holder.number, &out);
-    drop(deliveries);
-    if waiting > OUTBOX_MARK {
-        let consumers: SmallVec<[ConsumerId; 4]> = run
-            .iter()
-            .filter_map(|ready| ready.delivery.consumer)
-            .collect();
-        drop(out);
-        pause_until_drained(queue, state, holder, consumers);
-    }
+    holder.session.options.outbox.push(holder.number, out)
 }
 
-/// The outbox is full: these consumers wait until the connection's writer has made room.
+/// The outbox is full: the consumers of these deliveries wait until the connection's writer has made room.
 fn pause_until_drained(
     queue: &Arc<Queue>,
-    state: &mut QueueState,
+    machine: &mut QueueMachine<Content>,
     holder: &Holder,
-    mut consumers: SmallVec<[ConsumerId; 4]>,
+    run: &[&Delivery<Content>],
 ) {
-    consumers.dedup();
+    let each = run.chunk_by(|a, b| a.consumer == b.consumer);
+    let consumers: SmallVec<[ConsumerId; 4]> = each.filter_map(|own| own[0].consumer).collect();
     let session = &holder.session;
     for consumer in &consumers {
-        state.machine.pause(*consumer, session.lack_of_room());
+        machine.pause(*consumer, session.lack_of_room());
         session.wait_for_room(queue.clone(), *consumer);
     }
     // The writer may have emptied the outbox between the push and the registration, and will not
     // say so again.
-    if session.options.outbox.push(holder.number, &[]) <= OUTBOX_MARK / 2 {
+    if session.options.outbox.waiting_bytes() <= OUTBOX_MARK / 2 {
         for consumer in consumers {
-            state.machine.resume(consumer, session.lack_of_room());
+            machine.resume(consumer, session.lack_of_room());
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use cluster::{GroupStatus, ReplicaGroup, Staged, Staging};
+use cluster::{BATCH_LARGE_BYTES, GroupStatus, ReplicaGroup, Staging};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
@@ -81,27 +81,24 @@ impl Settles {
         self.commands.len()
     }
 
-    /// Stages everything; `staged` keeps the order against publishes.
-    fn ride_along(&mut self, staged: &mut Staged<'_, Origin>) {
+    /// Moves all of them to the end of a batch.
+    fn put(&mut self, batch: &mut Vec<u8>) {
         for command in self.commands.drain(..) {
-            staged.command(true, None, |batch| {
-                begin(batch);
-                match command {
-                    Settle::Forget { queue, entries } => {
-                        record::put_forget(batch, queue.0, &entries);
-                    }
-                    Settle::Returned {
-                        queue,
-                        entry,
-                        counted,
-                    } => {
-                        record::put_returned(batch, queue.0, entry, &counted);
-                    }
-                    Settle::HandedOut { queue, up_to_index } => {
-                        record::put_handed_out(batch, queue.0, up_to_index);
-                    }
+            match command {
+                Settle::Forget { queue, entries } => {
+                    record::put_forget(batch, queue.0, &entries);
                 }
-            });
+                Settle::Returned {
+                    queue,
+                    entry,
+                    counted,
+                } => {
+                    record::put_returned(batch, queue.0, entry, &counted);
+                }
+                Settle::HandedOut { queue, up_to_index } => {
+                    record::put_handed_out(batch, queue.0, up_to_index);
+                }
+            }
         }
     }
 }
@@ -127,7 +124,8 @@ pub(crate) struct Publication<'a> {
 #[derive(Default)]
 pub(crate) struct Publications {
     pub(crate) group: u32,
-    pub(crate) commands: Vec<u8>,
+    /// A batch by itself: if it is large and nothing else is staged, it becomes the entry without being copied.
+    pub(crate) batch: Vec<u8>,
     pub(crate) count: u32,
     /// Bytes of the messages among those of the commands.
     pub(crate) blob_bytes: usize,
@@ -217,17 +215,21 @@ impl Groups {
     }
 
     /// Stages publishes that a channel has gathered. Ends of messages ride along where the disk is needed anyway.
-    pub(crate) fn publish_run(&self, pressure: &Pressure, run: &Publications, origin: Origin) {
+    pub(crate) fn publish_run(&self, pressure: &Pressure, run: Publications, origin: Origin) {
         self.with(run.group, |group| {
             pressure.add(run.blob_bytes);
             let settles = run.logged.then(|| group.settles.lock());
             let mut staged = group.staging.begin();
-            if let Some(mut settles) = settles {
-                settles.ride_along(&mut staged);
-            }
             staged.commands(run.count as usize, run.logged, Some(origin), |batch| {
-                begin(batch);
-                batch.extend_from_slice(&run.commands);
+                if batch.is_empty() && run.batch.len() >= BATCH_LARGE_BYTES {
+                    *batch = run.batch;
+                } else {
+                    begin(batch);
+                    batch.extend_from_slice(&run.batch[size_of_val(&BATCH_VERSION)..]);
+                }
+                if let Some(mut settles) = settles {
+                    settles.put(batch);
+                }
             });
         });
     }
@@ -315,7 +317,11 @@ impl Group {
         let mut settles = self.settles.lock();
         let waited = !settles.commands.is_empty();
         if waited {
-            settles.ride_along(&mut self.staging.begin());
+            let mut staged = self.staging.begin();
+            staged.commands(settles.commands.len(), true, None, |batch| {
+                begin(batch);
+                settles.put(batch);
+            });
         }
         waited
     }

@@ -58,6 +58,7 @@ pub(crate) struct Checkpoint {
 }
 
 impl Ledger {
+    #[inline]
     pub(crate) fn ended(&mut self, id: EntryId, stored: bool) {
         if !self.counted.is_empty() {
             self.counted.remove(&id.0);

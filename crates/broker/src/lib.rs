@@ -40,6 +40,7 @@ pub mod observe;
 mod options;
 mod origin;
 mod outbox;
+mod placements;
 mod pressure;
 mod queue;
 mod record;

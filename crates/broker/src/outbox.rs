@@ -95,6 +95,11 @@ pub trait Outbox: Send + Sync {
     /// Appends in order; never waits. Answers the bytes that wait to be written afterwards.
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize;
 
+    /// Bytes that wait to be written.
+    fn waiting_bytes(&self) -> usize {
+        self.push(0, &[])
+    }
+
     /// What has left; nothing where nobody counts.
     fn sent(&self) -> Sent {
         Sent::default()
@@ -144,7 +149,8 @@ pub fn turn(work: impl FnOnce()) {
         filled.get_or_insert_default();
         is_outermost
     });
-    let _turn = is_outermost.then_some(Turn);
+    // Made only if it is: one that is dropped ends the turn.
+    let _turn = if is_outermost { Some(Turn) } else { None };
     work();
 }
 

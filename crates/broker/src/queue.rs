@@ -736,10 +736,11 @@ impl Queue {
             return Vec::new();
         }
         let mut effects = std::mem::take(&mut state.effects);
-        let events = self.about_late(state, &effects);
-        self.withdraw_late(state, &effects);
+        if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
+            after.timed_out.extend(self.about_late(state, &effects));
+            self.withdraw_late(state, &effects);
+        }
         let unreadable = deliver::deliver(self, node, state, &effects, &mut after.trace_copies);
-        after.timed_out.extend(events);
         let acked_before = state.traffic.ack;
         for effect in &mut effects {
             self.perform_one(node, state, effect, after);

@@ -101,7 +101,7 @@ impl NewMessage<'_> {
 }
 
 /// Appends the blob: the one copy of the message's bytes.
-#[inline]
+#[inline(always)]
 pub(crate) fn put_blob(out: &mut Vec<u8>, message: &NewMessage<'_>) {
     let mut flags = 0;
     if message.dead_lettered {
@@ -131,6 +131,7 @@ fn put_short(out: &mut Vec<u8>, text: &str) {
 }
 
 /// Appends a publish command.
+#[inline(always)]
 pub(crate) fn put_publish(
     out: &mut Vec<u8>,
     meta: &EntryMeta,
@@ -168,9 +169,7 @@ pub(crate) fn put_forget(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
     out.push(FORGET);
     out.extend_from_slice(&queue.to_le_bytes());
     out.extend_from_slice(&(entries.len() as u32).to_le_bytes());
-    for entry in entries {
-        out.extend_from_slice(&entry.to_le_bytes());
-    }
+    out.extend(entries.iter().flat_map(|entry| entry.to_le_bytes()));
 }
 
 /// Appends a returned command: the entry is with its queue again, counted and standing so.
@@ -224,6 +223,8 @@ pub(crate) enum Command<'a> {
 pub(crate) struct Ids<'a>(&'a [u8]);
 
 impl Ids<'_> {
+    pub(crate) const NONE: Self = Self(&[]);
+
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = u64> + '_ {
         self.0.chunks_exact(8).map(|chunk| {
             u64::from_le_bytes(chunk.try_into().expect("chunks_exact yields eight octets"))

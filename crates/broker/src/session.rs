@@ -245,7 +245,7 @@ impl SessionShared {
     pub(crate) fn resume_waiting(&self, node: &Node) {
         let waiting = self.waiting.lock().len();
         for _ in 0..waiting {
-            if self.options.outbox.push(0, &[]) > OUTBOX_MARK {
+            if self.options.outbox.waiting_bytes() > OUTBOX_MARK {
                 return;
             }
             let Some((queue, consumer)) = self.waiting.lock().pop_front() else {

@@ -29,5 +29,6 @@ pub use raft::{
 };
 pub use solo::SoloGroup;
 pub use staging::{
-    BATCH_BYTES, BATCH_COMMANDS, IN_FLIGHT_EAGER, IN_FLIGHT_FULL_MAX, Staged, Staging,
+    BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_EAGER, IN_FLIGHT_FULL_MAX,
+    IN_FLIGHT_LARGE, Staged, Staging,
 };

@@ -20,6 +20,10 @@ pub const BATCH_COMMANDS: usize = 1024;
 /// Below this many entries in flight a batch is proposed however small it is. One would leave the
 /// journal idle between a sync and the next proposal.
 pub const IN_FLIGHT_EAGER: usize = 4;
+/// A batch of this many bytes gains less by growing than the copies cost that it takes.
+pub const BATCH_LARGE_BYTES: usize = 32 * 1024;
+/// Below this many entries in flight a large batch is proposed.
+pub const IN_FLIGHT_LARGE: usize = 16;
 /// Full batches are proposed up to this many entries in flight; more wait here and say so by `has_room`.
 pub const IN_FLIGHT_FULL_MAX: usize = 64;
 
@@ -225,7 +229,11 @@ impl<C> State<C> {
         {
             self.propose_batch(group, batch);
         }
-        if self.commands > 0 && self.full.is_empty() && group.in_flight() < IN_FLIGHT_EAGER {
+        let in_flight_max = match self.buffer.len() >= BATCH_LARGE_BYTES {
+            true => IN_FLIGHT_LARGE,
+            false => IN_FLIGHT_EAGER,
+        };
+        if self.commands > 0 && self.full.is_empty() && group.in_flight() < in_flight_max {
             let batch = self.cut();
             self.propose_batch(group, batch);
         }

@@ -2,6 +2,7 @@
 //!
 //! Nothing is decided here about messages, logins or storage; this crate only connects the parts.
 
+mod allocator;
 mod boot_definitions;
 mod check;
 mod check_data;
@@ -58,6 +59,7 @@ fn start(options: &Options) -> Result<(), Failure> {
     let level = logging::start(&loaded.settings.log)?;
     let open_files_max = open_files::raise_limit();
     tracing::debug!(open_files_max, "files and connections that may be open");
+    allocator::keep_buffers();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("sluicemq")

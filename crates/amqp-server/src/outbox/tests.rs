@@ -1,9 +1,11 @@
 //! What is pushed comes out in order, whole and bounded.
 
 use amqp::{Frame, FrameDecoder, FrameKind, Method};
-use broker::MessageView;
+use bytes::Bytes;
 
 use super::*;
+use crate::outgoing::SHARED_BODY_BYTES_MIN;
+use crate::reply;
 
 fn outbox() -> FrameOutbox {
     FrameOutbox::new(131_072)
@@ -177,4 +179,33 @@ async fn an_ended_outbox_is_written_to_its_end() {
     assert!(outbox.filled().await);
     assert_eq!(written(&outbox), HEARTBEAT_FRAME);
     assert!(!outbox.filled().await);
+}
+
+#[test]
+fn deliveries_in_a_row_are_the_bytes_that_each_would_be_by_itself() {
+    let owner = Bytes::from(vec![7; 2 * SHARED_BODY_BYTES_MIN]);
+    let names = ["one", "another"];
+    // Every fourth differs from the one before it in one thing: a Gray code.
+    let item = |number: usize| {
+        let bit = |which: usize| ((number / 4) ^ (number / 8)) >> which & 1;
+        Outgoing::Deliver {
+            consumer_tag: names[bit(0)],
+            delivery_tag: (number as u64) << 40 | 1,
+            redelivered: bit(1) == 1,
+            message: MessageView {
+                exchange: names[bit(2)],
+                routing_key: names[bit(3)],
+                properties: [&[0, 0][..], &[0x10, 0, 2]][number % 2],
+                body: &owner[..[5, 0, 9, 9, 70, 1, owner.len()][number % 7]],
+                owner: &owner,
+            },
+        }
+    };
+    let items: Vec<_> = (0..64).map(item).collect();
+    let (together, apart) = (outbox(), outbox());
+    together.push(3, &items);
+    for item in items {
+        apart.push(3, &[item]);
+    }
+    assert!(written(&together) == written(&apart));
 }

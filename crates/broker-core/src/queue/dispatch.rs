@@ -12,6 +12,7 @@ use super::ready::Head;
 use super::table::Place;
 use super::{CONSUMERS_PER_QUEUE_MAX, Pause, RefusedBecause};
 use crate::dead_letter::DeathReason;
+use crate::in_place;
 use crate::settings::QueueKind;
 use crate::time::{Millis, Timestamp};
 
@@ -47,11 +48,13 @@ impl<C: Handle> QueueMachine<C> {
     /// Takes a message in, or refuses it. Nothing is handed out, except when a limit would
     /// otherwise cost a message that a consumer could take at once.
     // rabbitmq: queues, length limits and overflow
+    #[inline(always)]
     pub fn enqueue(&mut self, now: Timestamp, entry: Entry<C>, out: &mut Effects<C>) {
         self.enqueue_asking(now, entry, out, &mut anyone);
     }
 
     /// The same, where each consumer is asked for as [`QueueMachine::dispatch_asking`] does.
+    #[inline(always)]
     pub fn enqueue_asking(
         &mut self,
         now: Timestamp,
@@ -77,6 +80,7 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
+    #[inline(always)]
     fn append(&mut self, now: Timestamp, entry: Entry<C>) {
         let expires_at = self.rules.expiry(now, entry.expires_at);
         let level = self.rules.level(entry.priority);
@@ -86,7 +90,7 @@ impl<C: Handle> QueueMachine<C> {
         self.insert(entry, level, expires_at);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn insert(&mut self, entry: Entry<C>, level: u8, expires_at: Option<Timestamp>) {
         let Entry {
             id,
@@ -102,7 +106,9 @@ impl<C: Handle> QueueMachine<C> {
         message.delivery_count = delivery_count;
         message.acquired_count = acquired_count;
         let place = self.table.push(id, message);
-        self.watch_expiry(place, expires_at);
+        if expires_at.is_some() {
+            self.watch_expiry(place, expires_at);
+        }
         self.ready.push(level, place);
         self.amounts.ready.add(bytes);
     }
@@ -165,6 +171,7 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     /// Deals with the message that is next.
+    #[inline(always)]
     pub(super) fn step(
         &mut self,
         now: Timestamp,
@@ -203,14 +210,18 @@ impl<C: Handle> QueueMachine<C> {
         if no_ack {
             if let Some((entry, message)) = self.table.take(spot) {
                 forget_past(&mut self.pasts, head.place);
-                let mut last = last_delivery(entry, message, to);
-                last.redelivered &= !is_handed_on;
-                out.push(Effect::Deliver(last));
+                in_place::push(out, || {
+                    let mut last = last_delivery(entry, message, to);
+                    last.redelivered &= !is_handed_on;
+                    Effect::Deliver(last)
+                });
             }
         } else {
-            let mut delivery = delivery(entry, message, to);
-            delivery.redelivered &= !is_handed_on;
-            out.push(Effect::Deliver(delivery));
+            in_place::push(out, || {
+                let mut delivery = delivery(entry, message, to);
+                delivery.redelivered &= !is_handed_on;
+                Effect::Deliver(delivery)
+            });
             let hold = self
                 .holds
                 .push(&mut lease.holds, at, (head.place, bytes), now);

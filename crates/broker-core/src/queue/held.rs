@@ -78,12 +78,14 @@ impl Holds {
     }
 
     /// A live hold.
+    #[inline]
     pub(super) fn get(&self, at: u32) -> &Hold {
         &self.slots[at as usize]
     }
 
     /// Appends to the lease's list and answers the hold's number. Times within a list never
     /// decrease, even when the clock does.
+    #[inline]
     pub(super) fn push(
         &mut self,
         list: &mut HoldList,
@@ -114,6 +116,7 @@ impl Holds {
         at
     }
 
+    #[inline]
     fn store(&mut self, hold: Hold) -> u32 {
         self.live += 1;
         if self.free == NONE {
@@ -127,6 +130,7 @@ impl Holds {
     }
 
     /// Takes a hold out of its lease's list.
+    #[inline]
     pub(super) fn remove(&mut self, list: &mut HoldList, at: u32) {
         let hold = self.slots[at as usize];
         match hold.previous {

@@ -126,6 +126,7 @@ impl Line {
         }
     }
 
+    #[inline]
     fn pop<C: Handle>(&mut self, table: &Table<C>) {
         self.pop_front();
         if self.stale > 0 {
@@ -214,6 +215,7 @@ impl Ready {
     }
 
     /// A message for the first time; its place is the latest of all.
+    #[inline]
     pub(super) fn push(&mut self, priority: u8, place: Place) {
         self.level(priority).line.push(place);
     }
@@ -246,6 +248,7 @@ impl Ready {
     }
 
     /// The next message.
+    #[inline]
     pub(super) fn head(&self) -> Option<Head> {
         if let Some(head) = self.returned_head() {
             return Some(head);
@@ -265,6 +268,7 @@ impl Ready {
     }
 
     /// Takes a head out, whatever its message is by then.
+    #[inline]
     pub(super) fn take<C: Handle>(&mut self, head: Head, table: &Table<C>) {
         match head.source {
             Source::Returned => {

@@ -49,7 +49,15 @@ impl Rotation {
     }
 
     /// The lease whose turn it is. It stays first until `turn` or `leave`.
+    #[inline]
     pub(super) fn first(&mut self, leases: &mut Leases) -> Option<u32> {
+        match self.turns.first()?.line.front() {
+            Some(at) if leases.get(*at).is_open() => Some(*at),
+            _ => self.first_behind_closed(leases),
+        }
+    }
+
+    fn first_behind_closed(&mut self, leases: &mut Leases) -> Option<u32> {
         loop {
             let turns = self.turns.first_mut()?;
             let Some(at) = turns.line.front().copied() else {

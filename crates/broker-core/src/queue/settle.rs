@@ -8,6 +8,7 @@ use super::message::State;
 use super::past::{Attempt, AttemptEnd};
 use super::table::Place;
 use crate::dead_letter::DeathReason;
+use crate::in_place;
 use crate::settings::QueueKind;
 use crate::time::{Millis, Timestamp};
 
@@ -129,7 +130,7 @@ impl<C: Handle> QueueMachine<C> {
         let (id, message) = self.table.take(spot)?;
         forget_past(&mut self.pasts, place);
         self.amounts.unacked.sub(message.bytes);
-        out.push(Effect::Forget {
+        in_place::push(out, || Effect::Forget {
             id,
             content: message.content,
             why: Gone::Acked,

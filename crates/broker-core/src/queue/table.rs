@@ -116,7 +116,7 @@ impl<C: Handle> Table<C> {
     }
 
     /// Appends a message. Its id must be one that the table `takes`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, id: EntryId, message: Message<C>) -> Place {
         debug_assert!(self.takes(id));
         let place = self.next;

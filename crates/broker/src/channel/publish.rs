@@ -52,11 +52,12 @@ impl Channel {
         if publish.immediate {
             return Err(Refusal::ImmediateNotSupported);
         }
+        // A refusal ends the channel, which needs no precedent then.
         let mut precedent = self.precedent.take().unwrap_or_default();
-        let judged = self.judge(&publish, &mut precedent);
-        let taken = judged.and_then(|()| self.take(&publish, &precedent.prepared));
+        self.judge(&publish, &mut precedent)?;
+        self.take(&publish, &precedent.prepared)?;
         self.precedent = Some(precedent);
-        taken
+        Ok(())
     }
 
     /// Makes the precedent one for this publish, if it is not.
@@ -380,7 +381,7 @@ impl Channel {
     }
 
     /// Counts a publish for the channel and for its exchange.
-    #[inline]
+    #[inline(always)]
     fn count(&mut self, publish: &Publish<'_>, route: &Arc<Route>, taken: bool) {
         let traffic = &self.holder.traffic;
         traffic.publish.add(1);

@@ -15,6 +15,9 @@ pub(super) const RUN_BODY_BYTES_MAX: usize = 4 << 10;
 /// Bytes after which a run is staged, whether the turn ends or not.
 const RUN_BYTES_MAX: usize = 128 << 10;
 
+/// This part more than the last run took is reserved: for one more message, and for ends that ride along.
+const SPARE_PART: usize = 8;
+
 /// What a channel has gathered.
 #[derive(Default)]
 pub(super) struct Run {
@@ -38,15 +41,17 @@ impl Channel {
         meta: &EntryMeta,
         message: &NewMessage<'_>,
     ) {
-        if self.run.gathered.group != group || self.run.gathered.commands.len() >= RUN_BYTES_MAX {
+        if self.run.gathered.group != group || self.run.gathered.batch.len() >= RUN_BYTES_MAX {
             self.end_run();
         }
         let run = &mut self.run.gathered;
         if run.count == 0 {
             run.group = group;
-            run.commands.reserve(self.run.last_bytes);
+            run.batch
+                .reserve(self.run.last_bytes + self.run.last_bytes / SPARE_PART);
+            run.batch.push(record::BATCH_VERSION);
         }
-        record::put_publish(&mut run.commands, meta, queues.iter().copied(), message);
+        record::put_publish(&mut run.batch, meta, queues.iter().copied(), message);
         run.count += 1;
         run.blob_bytes += message.blob_len();
         run.logged |= groups::is_logged(group, meta);
@@ -59,7 +64,7 @@ impl Channel {
             return;
         }
         let run = std::mem::take(&mut self.run.gathered);
-        self.run.last_bytes = run.commands.len();
+        self.run.last_bytes = run.batch.len();
         let holder = self.holder.clone();
         let number = (self.mode == ChannelMode::Confirm).then(|| holder.number_run(count));
         let origin = Origin::Channel {
@@ -70,6 +75,6 @@ impl Channel {
         origin.departs();
         self.node
             .groups
-            .publish_run(&self.node.pressure, &run, origin);
+            .publish_run(&self.node.pressure, run, origin);
     }
 }

@@ -363,6 +363,8 @@ pub(crate) struct QueueMemory {
     told_handed_out: u64,
     /// The last message that became a dead letter: one that was refused is named twice.
     last_dead: Option<EntryId>,
+    /// See `Batch::shared`.
+    next_shared: u32,
 }
 
 impl QueueMemory {
@@ -378,6 +380,7 @@ impl QueueMemory {
             told_waiting: 0,
             told_handed_out: 0,
             last_dead: None,
+            next_shared: 0,
         }
     }
 
@@ -395,6 +398,7 @@ impl QueueMemory {
     }
 
     /// A message's bytes are in memory from here on.
+    #[inline(always)]
     pub(crate) fn enters(&mut self, content: &Content) {
         let Content::Resident { batch, at, len } = content else {
             return;
@@ -402,7 +406,7 @@ impl QueueMemory {
         let bytes = u64::from(*len) + ENTRY_BYTES;
         self.resident_bytes += bytes;
         self.resident_messages += 1;
-        match batch.shared(*at) {
+        match batch.shared(*at, &mut self.next_shared) {
             None => self.own_bytes += bytes,
             Some(queues) if queues.fetch_add(1, Ordering::AcqRel) == 0 => {
                 self.shared_bytes += bytes as i64;
@@ -412,6 +416,7 @@ impl QueueMemory {
     }
 
     /// They are not any more.
+    #[inline(always)]
     pub(crate) fn leaves(&mut self, content: &Content) {
         let Content::Resident { batch, at, len } = content else {
             return;
@@ -420,7 +425,7 @@ impl QueueMemory {
         debug_assert!(self.resident_bytes >= bytes, "more leaves than is there");
         self.resident_bytes = self.resident_bytes.saturating_sub(bytes);
         self.resident_messages = self.resident_messages.saturating_sub(1);
-        match batch.shared(*at) {
+        match batch.shared(*at, &mut self.next_shared) {
             None => self.own_bytes = self.own_bytes.saturating_sub(bytes),
             Some(queues) if queues.fetch_sub(1, Ordering::AcqRel) == 1 => {
                 self.shared_bytes -= bytes as i64;

@@ -87,6 +87,7 @@ impl Queue {
     }
 
     /// A delivery is about to leave. One that needs no ack ends with that.
+    #[inline(always)]
     pub(crate) fn leaves(&self, node: &Node, state: &mut QueueState, delivery: &Delivery<Content>) {
         self.hand_out(node, &mut state.ledger, delivery);
         if delivery.no_ack {
@@ -96,6 +97,7 @@ impl Queue {
     }
 
     /// A message has left for good: its place is given back, and the log will learn of it.
+    #[inline(always)]
     pub(super) fn ended(
         &self,
         node: &Node,

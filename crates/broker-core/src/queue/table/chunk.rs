@@ -6,6 +6,7 @@ use super::super::entry::EntryId;
 use super::super::handle::Handle;
 use super::super::message::Message;
 use super::resting::Resting;
+use crate::in_place;
 
 #[derive(Debug)]
 pub(super) struct Cell<C> {
@@ -62,10 +63,10 @@ impl<C: Handle> Chunk<C> {
     }
 
     /// Takes the next slot. Only a chunk that was never packed gets messages.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, id: EntryId, message: Message<C>) {
         if let Cells::Dense(cells) = &mut self.cells {
-            cells.push(Cell {
+            in_place::push(cells, || Cell {
                 id,
                 message: Some(message),
             });
@@ -174,7 +175,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn at_mut(&mut self, index: usize) -> Option<(EntryId, &mut Message<C>)> {
         self.wake();
         match &mut self.cells {

@@ -1,0 +1,188 @@
+//! What the broker has for a client, as frames in a buffer. Knows encoders; not locks, bounds or sockets.
+
+use std::ptr;
+
+use amqp::{
+    BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicReturn, Content, ContentByReference,
+    FrameEncoder, Properties, ReplyCode, encode_ack, encode_method, encode_nack, octets_of,
+};
+use broker::{MessageView, Outgoing};
+use bytes::Bytes;
+
+use crate::out_buffer::OutBuffer;
+use crate::reply;
+
+/// Bodies from this size on are referenced, not copied.
+pub(crate) const SHARED_BODY_BYTES_MIN: usize = 8 << 10;
+
+/// Appends all of them, in order.
+pub(crate) fn encode_all(
+    encoder: &FrameEncoder,
+    buffer: &mut OutBuffer,
+    channel: u16,
+    mut out: &[Outgoing<'_>],
+) {
+    while let Some(item) = out.split_off_first() {
+        encode(encoder, buffer, channel, item, &mut out);
+    }
+}
+
+/// Appends the answer to basic.get.
+pub(crate) fn encode_get_ok(
+    encoder: &FrameEncoder,
+    buffer: &mut OutBuffer,
+    channel: u16,
+    get_ok: &BasicGetOk<&[u8]>,
+    message: &MessageView<'_>,
+) {
+    if !is_shared(message) {
+        return encoder.get_ok(buffer.small(), channel, get_ok, content(message));
+    }
+    let (small, place) = buffer.splicing(message.owner, message.body);
+    encoder.get_ok_spliced(small, channel, get_ok, by_reference(message), place);
+}
+
+/// Appends the item, and takes along those of the `rest` that are in a row with it.
+fn encode(
+    encoder: &FrameEncoder,
+    buffer: &mut OutBuffer,
+    channel: u16,
+    item: &Outgoing<'_>,
+    rest: &mut &[Outgoing<'_>],
+) {
+    match item {
+        Outgoing::Deliver {
+            consumer_tag,
+            delivery_tag,
+            redelivered,
+            message,
+        } => {
+            let deliver = BasicDeliver {
+                consumer_tag: consumer_tag.as_bytes(),
+                delivery_tag: *delivery_tag,
+                redelivered: *redelivered,
+                exchange: message.exchange.as_bytes(),
+                routing_key: &octets_of(message.routing_key),
+            };
+            encode_deliver(encoder, buffer, channel, &deliver, message, rest);
+        }
+        Outgoing::Ack {
+            delivery_tag,
+            multiple,
+        } => {
+            let ack = BasicAck {
+                delivery_tag: *delivery_tag,
+                multiple: *multiple,
+            };
+            encode_ack(buffer.small(), channel, ack);
+        }
+        Outgoing::Nack {
+            delivery_tag,
+            multiple,
+        } => {
+            // rabbitmq: the requeue bit means nothing here, and is set.
+            let nack = BasicNack {
+                delivery_tag: *delivery_tag,
+                multiple: *multiple,
+                requeue: true,
+            };
+            encode_nack(buffer.small(), channel, nack);
+        }
+        // rabbitmq: the text of a return is the bare name.
+        Outgoing::Return { message } => {
+            let why = (ReplyCode::NoRoute.number(), ReplyCode::NoRoute.name());
+            encode_return(encoder, buffer, channel, why, message);
+        }
+        Outgoing::ReturnFull { message, queue } => {
+            let text = format!("queue '{queue}' full");
+            let why = (ReplyCode::ContentTooLarge.number(), text.as_str());
+            encode_return(encoder, buffer, channel, why, message);
+        }
+        Outgoing::CommitOk => encode_method(buffer.small(), channel, &reply::tx_commit_ok()),
+        Outgoing::CancelConsumer { consumer_tag } => {
+            encode_method(buffer.small(), channel, &reply::cancel(consumer_tag));
+        }
+    }
+}
+
+#[inline]
+fn encode_deliver(
+    encoder: &FrameEncoder,
+    buffer: &mut OutBuffer,
+    channel: u16,
+    deliver: &BasicDeliver<&[u8]>,
+    first: &MessageView<'_>,
+    rest: &mut &[Outgoing<'_>],
+) {
+    if is_shared(first) {
+        let (small, place) = buffer.splicing(first.owner, first.body);
+        return encoder.deliver_spliced(small, channel, deliver, by_reference(first), place);
+    }
+    let row = encoder.deliver_first(buffer.small(), channel, deliver, content(first));
+    // The broker gives equal names as the very same ones; others merely begin a row of their own.
+    while let [
+        Outgoing::Deliver {
+            consumer_tag,
+            delivery_tag,
+            redelivered,
+            message,
+        },
+        behind @ ..,
+    ] = rest
+        && ptr::eq(consumer_tag.as_bytes(), deliver.consumer_tag)
+        && ptr::eq(message.exchange, first.exchange)
+        && ptr::eq(message.routing_key, first.routing_key)
+        && *redelivered == deliver.redelivered
+        && !is_shared(message)
+    {
+        encoder.deliver_next(buffer.small(), &row, *delivery_tag, content(message));
+        *rest = behind;
+    }
+}
+
+fn encode_return(
+    encoder: &FrameEncoder,
+    buffer: &mut OutBuffer,
+    channel: u16,
+    why: (u16, &str),
+    message: &MessageView<'_>,
+) {
+    let returned = BasicReturn {
+        reply_code: why.0,
+        reply_text: why.1.as_bytes(),
+        exchange: &octets_of(message.exchange)[..],
+        routing_key: &octets_of(message.routing_key),
+    };
+    if !is_shared(message) {
+        encoder.return_(buffer.small(), channel, &returned, content(message));
+        return;
+    }
+    let (small, place) = buffer.splicing(message.owner, message.body);
+    encoder.return_spliced(small, channel, &returned, by_reference(message), place);
+}
+
+/// Whether the body is sent by reference. Its owner must really hold it: the slice of another
+/// buffer would not be there to be referenced.
+fn is_shared(message: &MessageView<'_>) -> bool {
+    message.body.len() >= SHARED_BODY_BYTES_MIN && holds(message.owner, message.body)
+}
+
+fn holds(owner: &Bytes, body: &[u8]) -> bool {
+    let (owner, body) = (owner.as_ptr_range(), body.as_ptr_range());
+    owner.start <= body.start && body.end <= owner.end
+}
+
+fn content<'a>(message: &MessageView<'a>) -> Content<'a> {
+    Content {
+        properties: Properties::trusted(message.properties),
+        body: message.body,
+    }
+}
+
+fn by_reference<'a>(message: &MessageView<'a>) -> ContentByReference<'a> {
+    let properties = Properties::trusted(message.properties);
+    ContentByReference {
+        properties,
+        body_bytes: message.body.len(),
+    }
+}
