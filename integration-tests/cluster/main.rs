@@ -21,6 +21,7 @@ mod net;
 mod overview;
 mod roster;
 mod scene;
+mod small_journal;
 mod tenants;
 mod trio;
 

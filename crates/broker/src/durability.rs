@@ -131,7 +131,19 @@ impl Owner for StoreOwner {
             && node
                 .replication
                 .as_ref()
-                .is_none_or(|replication| replication.has_applied(&node.files, file))
+                .is_none_or(|replication| replication.has_applied(&node, file))
+    }
+
+    fn applies_by_writing(&self) -> bool {
+        self.node
+            .upgrade()
+            .is_some_and(|node| node.replication.is_some())
+    }
+
+    fn overdrawn(&self, is_overdrawn: bool) {
+        if let Some(node) = self.node.upgrade() {
+            node.pressure.set_overdrawn(is_overdrawn);
+        }
     }
 
     fn touched(&self, file: FileId) -> Vec<StoreId> {
@@ -215,6 +227,10 @@ impl Owner for StoreOwner {
         let Some(queue) = self.queue(store) else {
             return 0;
         };
+        let is_replicated = self
+            .node
+            .upgrade()
+            .is_some_and(|node| node.replicates(queue.lane));
         queue.with_state(|state| {
             let mut kept_bytes = 0;
             let first = state.machine.live_from(EntryId(0)).find(|entry| {
@@ -223,8 +239,12 @@ impl Owner for StoreOwner {
                 }
                 kept_bytes > keep_bytes
             });
-            // None: everything fits.
-            first.map_or(u64::MAX, |entry| entry.id.0)
+            match first {
+                None => u64::MAX,
+                // Its segments must hold all that comes before their last message (`queue::cold`).
+                Some(_) if is_replicated => 0,
+                Some(entry) => entry.id.0,
+            }
         })
     }
 

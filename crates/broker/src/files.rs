@@ -7,6 +7,8 @@ use broker_core::metadata::QueueId;
 use parking_lot::Mutex;
 use storage::{FileId, Position, StoreId, StreamId};
 
+use crate::replication::stream_of_control;
+
 /// The store of the metadata; queue ids never get there.
 pub(crate) const METADATA_STORE: StoreId = StoreId(u64::MAX);
 
@@ -53,6 +55,25 @@ impl Files {
         *last = (*last).max(index);
     }
 
+    /// The log of a replicated stream ends with this index. What files hold beyond it is void: the same indexes will
+    /// be given to entries in later files, which a flush of these must not vouch for.
+    pub(crate) fn truncate(&self, stream: StreamId, last_index: u64) {
+        for notes in self.notes.lock().values_mut() {
+            if let Some((_, last)) = notes.indexes.get_mut(&stream) {
+                *last = last_index.min(*last);
+            }
+        }
+    }
+
+    /// Of the queues with commands in the file, the one that was declared last.
+    pub(crate) fn newest_queue(&self, file: FileId) -> Option<QueueId> {
+        let notes = self.notes.lock();
+        let mut stores = notes.get(&file)?.stores.iter().copied().map(StoreId);
+        let queue =
+            stores.rfind(|store| *store != METADATA_STORE && stream_of_control(*store).is_none());
+        queue.map(|store| QueueId(store.0))
+    }
+
     /// The file is being flushed: the stores with commands in it.
     pub(crate) fn flushing(&self, file: FileId) -> Vec<StoreId> {
         let notes = self.notes.lock();
@@ -91,14 +112,44 @@ impl Files {
 mod tests {
     use super::*;
 
+    fn in_file(file: u64) -> Option<Position> {
+        Some(Position {
+            file: FileId(file),
+            offset: 0,
+            len: 1,
+        })
+    }
+
+    #[test]
+    fn a_file_does_not_stand_for_entries_that_were_replaced_by_those_of_a_later_one() {
+        let (files, stream) = (Files::default(), StreamId(2));
+        files.note(in_file(1), stream, 100, QueueId(7));
+        files.truncate(stream, 89);
+        files.note(in_file(2), stream, 95, QueueId(7));
+        for (file, flushed) in [(1, 89), (2, 95)] {
+            files.flushing(FileId(file));
+            assert_eq!(files.flushed(stream), flushed);
+        }
+    }
+
+    #[test]
+    fn stores_of_metadata_and_groups_are_no_queues() {
+        let (files, stream) = (Files::default(), StreamId(2));
+        for store in [
+            METADATA_STORE,
+            StoreId(7),
+            crate::replication::control_store(stream),
+            StoreId(3),
+        ] {
+            files.note_store(in_file(1), stream, 1, store);
+        }
+        assert_eq!(files.newest_queue(FileId(1)), Some(QueueId(7)));
+    }
+
     #[test]
     fn a_file_knows_its_stores_and_how_far_each_stream_goes() {
         let files = Files::default();
-        let at = Some(Position {
-            file: FileId(3),
-            offset: 0,
-            len: 1,
-        });
+        let at = in_file(3);
         files.note(at, StreamId(1), 5, QueueId(10));
         files.note(at, StreamId(1), 8, QueueId(11));
         files.note(at, StreamId(2), 6, QueueId(10));

@@ -58,6 +58,8 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 pub(crate) struct MetadataStore {
     state: RwLock<State>,
+    /// Held while an entry is applied, which may be several changes: half of one is never saved.
+    applying: Mutex<()>,
     /// Copy of `Metadata::version`, so that caches can be checked without the lock.
     version: AtomicU64,
     staging: OnceLock<Arc<Staging<Waiting>>>,
@@ -98,6 +100,7 @@ impl MetadataStore {
                 metadata,
                 applied: 0,
             }),
+            applying: Mutex::default(),
             version,
             staging: OnceLock::new(),
             asker,
@@ -232,6 +235,7 @@ impl MetadataStore {
         payload: &[u8],
         mut each: impl FnMut(&MetadataChange, Result<Outcome, Refusal>, Option<Answer>),
     ) {
+        let _whole = self.applying.lock();
         let mut rest = payload;
         while let Some((written, bytes, after)) = next_change(rest) {
             rest = after;
@@ -271,6 +275,7 @@ impl MetadataStore {
     }
 
     pub(crate) fn checkpoint(&self, out: &mut Vec<u8>) -> Option<u64> {
+        let _whole = self.applying.lock();
         let state = self.state.read();
         let snapshot = SnapshotRef {
             format: SNAPSHOT_FORMAT,

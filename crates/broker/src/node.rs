@@ -346,8 +346,10 @@ impl Node {
 
     /// The queue is there for everybody.
     pub(crate) fn publish_queue(&self, queue: Arc<Queue>) {
-        self.heard_of_queues_below(queue.id.0 + 1);
-        self.queues.insert(queue.id, queue);
+        let id = queue.id;
+        self.queues.insert(id, queue);
+        // Last: one that was heard of and is not there counts as deleted.
+        self.heard_of_queues_below(id.0 + 1);
     }
 
     pub(crate) fn heard_of_queues_below(&self, number: u64) {

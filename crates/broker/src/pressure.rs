@@ -3,7 +3,7 @@
 //! A publisher's connection is not read while the sum is over its bound. What brings the sum down
 //! (the journal and the commit threads) never waits for a connection, so the brake always ends.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
@@ -13,6 +13,8 @@ use crate::until::until;
 #[derive(Debug, Default)]
 pub(crate) struct Pressure {
     staged_bytes: AtomicUsize,
+    /// The journal is beyond its cap: its room is for the records that end that.
+    is_overdrawn: AtomicBool,
     eased: Notify,
 }
 
@@ -28,6 +30,16 @@ impl Pressure {
         }
     }
 
+    pub(crate) fn set_overdrawn(&self, is_overdrawn: bool) {
+        self.is_overdrawn.store(is_overdrawn, Ordering::Release);
+        self.eased.notify_waiters();
+    }
+
+    fn is_above(&self, bytes: usize) -> bool {
+        self.staged_bytes.load(Ordering::Relaxed) > bytes
+            || self.is_overdrawn.load(Ordering::Acquire)
+    }
+
     /// Bytes on their way to the journal.
     pub(crate) fn staged_bytes(&self) -> u64 {
         self.staged_bytes.load(Ordering::Relaxed) as u64
@@ -35,12 +47,11 @@ impl Pressure {
 
     /// Whether publishers must wait.
     pub(crate) fn is_high(&self) -> bool {
-        self.staged_bytes.load(Ordering::Relaxed) > STAGED_BYTES_MAX
+        self.is_above(STAGED_BYTES_MAX)
     }
 
     /// Returns once the sum is under half of its bound.
     pub(crate) async fn eased(&self) {
-        let is_eased = || self.staged_bytes.load(Ordering::Relaxed) <= STAGED_BYTES_MAX / 2;
-        until(&self.eased, is_eased).await;
+        until(&self.eased, || !self.is_above(STAGED_BYTES_MAX / 2)).await;
     }
 }

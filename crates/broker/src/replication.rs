@@ -26,6 +26,7 @@ mod up_to_date;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -113,6 +114,8 @@ pub(crate) struct Replication {
     /// Checkpoints of queues whose declaration is not applied again yet.
     unclaimed: Mutex<HashMap<StoreId, Checkpoint>>,
     early: Mutex<Early>,
+    /// The groups are being shut down: nobody waits for them any more.
+    is_ending: AtomicBool,
     metadata: OnceLock<Arc<RaftGroup<MetadataMachine>>>,
     groups: OnceLock<Vec<Arc<RaftGroup<QueueGroup>>>>,
     pub(crate) attachments: DashMap<ConsumerId, Attachment>,
@@ -168,6 +171,7 @@ impl Replication {
             logs: Mutex::default(),
             unclaimed: Mutex::default(),
             early: Mutex::default(),
+            is_ending: AtomicBool::new(false),
             metadata: OnceLock::new(),
             groups: OnceLock::new(),
             attachments: DashMap::new(),
@@ -251,6 +255,7 @@ impl Replication {
                 LogFault::NotReplicated { .. } => OpenError::NotClustered,
                 fault => fault.into(),
             })?;
+            files.truncate(stream, log.last_index());
             return Ok(true);
         }
         let own = StreamId(stream.0 & !(1 << 30));
@@ -261,6 +266,7 @@ impl Replication {
             Some(entry) => files.note_store(Some(at), own, entry, control_store(own)),
             None => files.note_store(Some(at), stream, index, control_store(own)),
         }
+        files.truncate(own, log.last_index());
         Ok(true)
     }
 
@@ -379,14 +385,17 @@ impl Replication {
     }
 
     /// Whether every group has applied its entries in the file, those without a batch too. An entry that is
-    /// written and not committed is nowhere else on this member.
-    pub(crate) fn has_applied(&self, files: &Files, file: FileId) -> bool {
+    /// written and not committed is nowhere else on this member, and neither is a batch that waits for the news of its queue.
+    pub(crate) fn has_applied(&self, node: &Node, file: FileId) -> bool {
+        let files = &node.files;
         let last_of = |stream| files.indexes(file, stream).map_or(0, |(_, last)| last);
         let metadata = self.metadata();
         metadata.is_none_or(|group| group.has_applied(last_of(METADATA_STREAM)))
             && (1..)
                 .zip(self.groups())
                 .all(|(number, group)| group.has_applied(last_of(stream_of(number))))
+// Last: the queues of an entry are noted when it is applied.
+&& files.newest_queue(file).is_none_or(|queue| node.knows_of(queue))
     }
 
     /// Writes a group's own state for a journal file that is being flushed.
@@ -462,6 +471,13 @@ impl Replication {
         early.count = early.batches.values().map(Vec::len).sum();
     }
 
+    /// Queues below this number that were not declared here never will be: they came and went while this node was away.
+    pub(crate) fn forget_early_below(&self, queue: QueueId) {
+        let mut early = self.early.lock();
+        early.batches.retain(|own, _| *own >= queue);
+        early.count = early.batches.values().map(Vec::len).sum();
+    }
+
     /// Hands over the batches that came before the news of their queue, and makes the queue known:
     /// no batch comes in between.
     pub(crate) fn take_early(&self, queue: QueueId, publish: impl FnOnce(Vec<ReplayedRecord>)) {
@@ -473,6 +489,7 @@ impl Replication {
 
     /// Ends the groups on this node.
     pub(crate) async fn shutdown(&self) {
+        self.is_ending.store(true, Ordering::Release);
         for group in self.groups() {
             group.shutdown().await;
         }
@@ -535,6 +552,12 @@ struct Notes {
 }
 
 impl LogNotes for Notes {
+    fn truncated(&self, last_index: u64) {
+        if let Some(node) = self.node.upgrade() {
+            node.files.truncate(self.stream, last_index);
+        }
+    }
+
     fn durable(&self, at: Position, index: Option<u64>) {
         let Some(node) = self.node.upgrade() else {
             return;
@@ -560,6 +583,11 @@ impl Node {
             (_, Lane::Away(_)) => false,
             _ => true,
         }
+    }
+
+    /// Whether queues of this lane are kept by the log of a replica group.
+    pub(crate) fn replicates(&self, lane: Lane) -> bool {
+        self.replication.is_some() && matches!(lane, Lane::Group(group) if group != LOCAL_LANE)
     }
 
     /// Whether it is another node of the cluster, and cannot be reached.

@@ -21,14 +21,17 @@ pub struct JournalDisk {
     shard: usize,
     /// Called in the order of appending; bounded by what openraft has in flight.
     waiting: Mutex<VecDeque<Waiting>>,
-    /// The last record of the group's own stream, and of its control stream, whose call was made.
+    /// The highest record of the group's own stream, and of its control stream, whose call was made.
     told: [(StreamId, AtomicU64); 2],
+    /// Records whose call is still to be made although one with their index had it: they replace void entries.
+    replacing: AtomicU64,
     this: Weak<Self>,
 }
 
 struct Waiting {
     stream: StreamId,
     index: u64,
+    replaces: bool,
     done: LogDone,
 }
 
@@ -43,6 +46,7 @@ impl JournalDisk {
             shard: commits.shard_of(stream),
             waiting: Mutex::default(),
             told,
+            replacing: AtomicU64::new(0),
             this: Weak::clone(this),
         });
         for stream in [stream, control_stream(stream)] {
@@ -55,6 +59,11 @@ impl JournalDisk {
     fn told_of(&self, stream: StreamId) -> Option<&AtomicU64> {
         let told = self.told.iter().find(|(own, _)| *own == stream);
         told.map(|(_, last)| last)
+    }
+
+    fn was_told(&self, stream: StreamId, index: u64) -> bool {
+        self.told_of(stream)
+            .is_none_or(|last| last.load(Ordering::Acquire) >= index)
     }
 
     fn tag(&self) -> Option<Tag> {
@@ -70,6 +79,8 @@ impl LogDisk for JournalDisk {
     fn append(&self, stream: StreamId, index: u64, payload: Bytes, done: LogDone) {
         // Under the lock, so that the calls wait in the order of the journal.
         let mut waiting = self.waiting.lock();
+        let replaces = self.was_told(stream, index);
+        self.replacing.fetch_add(replaces.into(), Ordering::AcqRel);
         let appended = match self.tag() {
             Some(tag) => self.journal.append(stream, index, payload, tag),
             None => Err(storage::AppendError::Closed),
@@ -78,6 +89,7 @@ impl LogDisk for JournalDisk {
             Ok(()) => waiting.push_back(Waiting {
                 stream,
                 index,
+                replaces,
                 done,
             }),
             Err(error) => {
@@ -102,6 +114,7 @@ impl Door for JournalDisk {
         let Some(Waiting {
             stream,
             index,
+            replaces,
             done,
         }) = next
         else {
@@ -109,8 +122,9 @@ impl Door for JournalDisk {
         };
         done(Ok(at));
         if let Some(last) = self.told_of(stream) {
-            last.store(index, Ordering::Release);
+            last.fetch_max(index, Ordering::AcqRel);
         }
+        self.replacing.fetch_sub(replaces.into(), Ordering::AcqRel);
     }
 
     fn stop(&self, _why: &Arc<str>) {}
@@ -130,7 +144,6 @@ impl Door for JournalDisk {
     /// Whether the log knows where the record lies. Whether the machine has applied its entry is to be asked
     /// of the group (`RaftGroup::has_applied`).
     fn has_applied(&self, stream: StreamId, index: u64) -> bool {
-        self.told_of(stream)
-            .is_none_or(|last| last.load(Ordering::Acquire) >= index)
+        self.was_told(stream, index) && self.replacing.load(Ordering::Acquire) == 0
     }
 }

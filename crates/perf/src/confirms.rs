@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_confirm_that_stays_away_stops_the_channel_before_its_slot_is_reused() {
-        let mut confirms = ConfirmWindow::new(1_000);
+        let mut confirms = ConfirmWindow::new(1_024);
         let mut published = 0;
         while confirms.has_room() {
             confirms.published(1);
@@ -190,7 +190,7 @@ mod tests {
                 assert!(settled(&mut confirms, published, false).is_ok());
             }
         }
-        assert_eq!(published, 1_000 * SLOTS_PER_MESSAGE);
+        assert_eq!(published, 1_024 * SLOTS_PER_MESSAGE);
         assert_eq!(confirms.open_tags().collect::<Vec<_>>(), [1]);
     }
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::adoption::{adopt, is_backlog};
 use crate::bell::Bell;
@@ -103,13 +103,30 @@ impl Background {
         is_backlog(&oldest, backlog_bytes, &self.segments, &*self.owner).then_some(oldest)
     }
 
-    fn flush(&self, file: &SealedFile) -> Result<()> {
+    /// Waits until all records of the file are applied; false if the thread is stopped before. In a cluster that may take
+    /// as long as a majority is missing, so memory is looked after meanwhile.
+    fn await_applied(&self, file: &SealedFile) -> Result<bool> {
+        let since = Instant::now();
         while !self.owner.applied(file.id, &file.last) {
             if self.stopping() {
-                return Ok(());
+                return Ok(false);
             }
-            self.bell.wait_at_most(APPLIED_POLL);
+            if self.owner.applies_by_writing() && self.pool.overdraw(since.elapsed()) {
+                tracing::warn!(file = %file.id, "the journal goes beyond its cap, and publishers are held: its oldest file waits for other nodes");
+                self.owner.overdrawn(true);
+            }
             self.remove_dead()?;
+            match self.page_out.take() {
+                Some((store, keep_bytes)) => self.page_out(store, keep_bytes)?,
+                None => self.bell.wait_at_most(APPLIED_POLL),
+            }
+        }
+        Ok(true)
+    }
+
+    fn flush(&self, file: &SealedFile) -> Result<()> {
+        if !self.await_applied(file)? {
+            return Ok(());
         }
         let touched = self.owner.touched(file.id);
         let path = self.pool.path(file.id);
@@ -119,6 +136,10 @@ impl Background {
         self.pool.release_oldest()?;
         tracing::debug!(file = %file.id, stores = touched.len(), adopted, copied, "journal file flushed");
         self.owner.released(file.id);
+        if self.pool.end_overdraft() {
+            tracing::info!("the journal is within its cap again");
+            self.owner.overdrawn(false);
+        }
         Ok(())
     }
 

@@ -56,6 +56,15 @@ pub trait Owner: Send + Sync {
     /// know yet; a file is not looked at before this says yes. (`cluster::CommitShards::applied`)
     fn applied(&self, file: FileId, last: &[(StreamId, u64)]) -> bool;
 
+    /// Whether applying a record may need further ones to be written, as a vote does. Then a full journal whose oldest
+    /// file is not applied goes beyond its cap, ever more slowly, rather than wait for itself.
+    fn applies_by_writing(&self) -> bool {
+        false
+    }
+
+    /// The journal is beyond its cap, or within it again. Meanwhile as little as possible should be appended.
+    fn overdrawn(&self, _is_overdrawn: bool) {}
+
     /// Every store with live items in `file`, or whose state was changed by a record in it (settles,
     /// returns, purges). A store missed here loses those changes when the file is recycled.
     fn touched(&self, file: FileId) -> Vec<StoreId>;

@@ -3,6 +3,10 @@
 //!
 //! Knows the order: what was flushed earlier has lower ids, except where it was paged out ahead of
 //! its journal file. So items enter by id, before whatever the journal brings next.
+//!
+//! The log of a replicated queue is applied again only when a leader says so, perhaps long after all segments were
+//! taken in, and can add nothing in front of them. So whoever writes to such a queue's segments leaves no live message
+//! out that is older than the one written.
 
 use std::ops::DerefMut;
 use std::sync::{Arc, Weak};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use broker_core::Timestamp;
 use broker_core::metadata::QueueId;
@@ -14,7 +14,7 @@ use broker_core::queue::{Entry, EntryId, EntryState, EntryView};
 use bytes::Bytes;
 use cluster::SnapshotMachine;
 use serde::{Deserialize, Serialize};
-use storage::{Item, StorageError, Tier};
+use storage::{Item, Location, StorageError, StreamId, Tier};
 use thiserror::Error;
 
 use crate::apply::{QueueGroup, first_id_after};
@@ -24,7 +24,7 @@ use crate::durability::{Attributes, uncounted};
 use crate::files::METADATA_STORE;
 use crate::metadata_store::MetadataMachine;
 use crate::node::Node;
-use crate::queue::Queue;
+use crate::queue::{Queue, QueueState};
 use crate::record;
 use crate::standing::{Counted, Standing};
 
@@ -32,9 +32,6 @@ use crate::standing::{Counted, Standing};
 const CHUNK_BYTES: usize = 1 << 20;
 /// Messages looked at under one lock of their queue.
 const SLICE: usize = 500;
-/// How long the messages of a queue wait for the news of it. A member that does not hear of it for
-/// longer cannot take part.
-const NEWS_TIME_MAX: Duration = Duration::from_secs(60);
 const NEWS_LOOK: Duration = Duration::from_millis(5);
 
 /// What went wrong with a snapshot.
@@ -52,8 +49,6 @@ pub(crate) enum SnapshotError {
     Empty,
     #[error("messages of queues that are not known here yet cannot be handed on")]
     Early,
-    #[error("queue number {0} came with a snapshot and was not heard of in {s} s", s = NEWS_TIME_MAX.as_secs())]
-    Unheard(u64),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,44 +86,67 @@ impl SnapshotMachine for MetadataMachine {
         chunks: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), SnapshotError> {
         let node = self.node().ok_or(SnapshotError::Gone)?;
-        let blob = chunks.next().ok_or(SnapshotError::Empty)?;
-        node.storage
-            .checkpoints()
-            .put(&[(METADATA_STORE, index, &blob)])?;
-        node.metadata.restore(&blob)?;
-        node.metadata.ask_again();
-        node.firehose.adjust(&node.metadata.read());
-        if let Some(replication) = &node.replication {
-            replication.nodes_changed(&node);
-        }
-        let records: Vec<_> = node.metadata.read().queues().cloned().collect();
-        for record in &records {
-            match node.queue(record.id) {
-                Some(queue) => queue.reconfigure(&node, &record.settings),
-                None => node.declared(node.new_queue(record)).awake(&node),
-            }
-        }
-        let delaying = delayed::exchanges(&node.metadata.read());
-        for exchange in &delaying {
-            let known = exchange
-                .delay_store
-                .is_some_and(|id| node.queue(id).is_some());
-            if !known && let Some(store) = delayed::store(&node, exchange) {
-                node.declared(store).awake(&node);
-            }
-        }
-        let next = node.metadata.read().next_queue();
-        node.heard_of_queues_below(next.0);
-        let queues = records.iter().map(|record| record.id);
-        let stores = delaying.iter().filter_map(|exchange| exchange.delay_store);
-        let left: HashSet<QueueId> = queues.chain(stores).collect();
-        for queue in node.all_queues() {
-            if !left.contains(&queue.id) {
-                node.remove_queue(queue.id);
-            }
-        }
-        Ok(())
+        let installed = chunks
+            .next()
+            .ok_or(SnapshotError::Empty)
+            .and_then(|blob| install_metadata(&node, index, &blob));
+        installed.inspect_err(|error| fail(&node, error))
     }
+}
+
+/// A group ends when it cannot take a state in, and its entries would keep the journal full.
+fn fail(node: &Node, error: &SnapshotError) {
+    if !matches!(error, SnapshotError::Gone) {
+        node.fail(&error.to_string());
+    }
+}
+
+fn install_metadata(node: &Arc<Node>, index: u64, blob: &[u8]) -> Result<(), SnapshotError> {
+    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
+    node.storage
+        .checkpoints()
+        .put(&[(METADATA_STORE, index, blob)])?;
+    node.metadata.restore(blob)?;
+    node.metadata.ask_again();
+    node.firehose.adjust(&node.metadata.read());
+    replication.nodes_changed(node);
+    let left = declare_missing(node);
+    let next = node.metadata.read().next_queue();
+    node.heard_of_queues_below(next.0);
+    replication.forget_early_below(next);
+    for queue in node.all_queues() {
+        if !left.contains(&queue.id) {
+            node.remove_queue(queue.id);
+        }
+    }
+    Ok(())
+}
+
+/// Makes the queues that the metadata have and the node has not; answers all that there should be.
+fn declare_missing(node: &Arc<Node>) -> HashSet<QueueId> {
+    let records: Vec<_> = node.metadata.read().queues().cloned().collect();
+    let delaying = delayed::exchanges(&node.metadata.read());
+    let mut missing = Vec::new();
+    for record in &records {
+        match node.queue(record.id) {
+            Some(queue) => queue.reconfigure(node, &record.settings),
+            None => missing.push(node.new_queue(record)),
+        }
+    }
+    for exchange in &delaying {
+        if exchange.delay_store.and_then(|id| node.queue(id)).is_none() {
+            missing.extend(delayed::store(node, exchange));
+        }
+    }
+    // Once one is there, those before it that are not count as deleted, and their messages are dropped.
+    missing.sort_unstable_by_key(|queue| queue.id);
+    for queue in missing {
+        node.declared(queue).awake(node);
+    }
+    let queues = records.iter().map(|record| record.id);
+    queues
+        .chain(delaying.iter().filter_map(|exchange| exchange.delay_store))
+        .collect()
 }
 
 impl SnapshotMachine for QueueGroup {
@@ -137,17 +155,21 @@ impl SnapshotMachine for QueueGroup {
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
         let node = self.node().ok_or(SnapshotError::Gone)?;
         let replication = node.replication.as_ref();
-        if replication.is_some_and(|own| own.has_early(self.stream())) {
+        let knows_all = newest_on_disk(&node).is_none_or(|queue| node.knows_of(queue));
+        if !knows_all || replication.is_some_and(|own| own.has_early(self.stream())) {
             return Err(SnapshotError::Early);
         }
         let mut out = Outgoing::default();
         for queue in node.queues_of(self.stream()) {
             let mut from = 0;
             loop {
-                let slice = slice_of(&node, &queue, from);
-                let Some(last) = slice.last() else { break };
+                let slice = slice_of(&queue, from);
+                let Some((last, _)) = slice.last() else { break };
                 from = last.entry + 1;
-                for message in slice {
+                for message in slice
+                    .into_iter()
+                    .filter_map(|one| loaded(&node, &queue, one))
+                {
                     if !out.add(message, chunk)? {
                         return Ok(0);
                     }
@@ -164,37 +186,50 @@ impl SnapshotMachine for QueueGroup {
         chunks: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), SnapshotError> {
         let node = self.node().ok_or(SnapshotError::Gone)?;
-        let mut queues: BTreeMap<u64, Vec<Message>> = BTreeMap::new();
-        for chunk in chunks {
-            for message in postcard::from_bytes::<Vec<Message>>(&chunk)? {
-                queues.entry(message.queue).or_default().push(message);
-            }
-        }
-        if let Some(replication) = &node.replication {
-            replication.forget_early(self.stream(), index);
-        }
-        for id in queues.keys() {
-            await_news(&node, QueueId(*id))?;
-        }
-        for queue in node.queues_of(self.stream()) {
-            let messages = queues.remove(&queue.id.0).unwrap_or_default();
-            install_queue(&node, &queue, index, messages)?;
-        }
-        Ok(())
+        install_group(&node, self.stream(), index, chunks).inspect_err(|error| fail(&node, error))
     }
 }
 
-/// The news of a queue comes through the group of the metadata, and may be later than its messages. One
-/// that is known of and not there any more was deleted.
-fn await_news(node: &Node, queue: QueueId) -> Result<(), SnapshotError> {
-    let end = Instant::now() + NEWS_TIME_MAX;
-    while node.queue(queue).is_none() && !node.knows_of(queue) {
-        if Instant::now() >= end {
-            return Err(SnapshotError::Unheard(queue.0));
+fn install_group(
+    node: &Node,
+    stream: StreamId,
+    index: u64,
+    chunks: &mut dyn Iterator<Item = Bytes>,
+) -> Result<(), SnapshotError> {
+    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
+    let mut queues: BTreeMap<u64, Vec<Message>> = BTreeMap::new();
+    for chunk in chunks {
+        for message in postcard::from_bytes::<Vec<Message>>(&chunk)? {
+            queues.entry(message.queue).or_default().push(message);
+        }
+    }
+    replication.forget_early(stream, index);
+    // The news of a queue comes through the group of the metadata, and may be later than its messages.
+    let newest = queues
+        .last_key_value()
+        .map(|(id, _)| QueueId(*id))
+        .max(newest_on_disk(node));
+    while newest.is_some_and(|queue| !node.knows_of(queue)) {
+        if replication.is_ending.load(Ordering::Acquire) {
+            return Err(SnapshotError::Gone);
         }
         std::thread::sleep(NEWS_LOOK);
     }
+    for queue in node.queues_of(stream) {
+        let messages = queues.remove(&queue.id.0).unwrap_or_default();
+        install_queue(node, &queue, index, messages)?;
+    }
     Ok(())
+}
+
+/// After a start a queue may have segments before its declaration is applied again.
+fn newest_on_disk(node: &Node) -> Option<QueueId> {
+    node.storage
+        .segments()
+        .stores()
+        .iter()
+        .map(|store| QueueId(store.0))
+        .max()
 }
 
 #[derive(Default)]
@@ -225,9 +260,9 @@ impl Outgoing {
     }
 }
 
-/// The next live messages of a queue. What cannot be read is left out, and was reported.
-fn slice_of(node: &Node, queue: &Queue, from: u64) -> Vec<Message> {
-    let slice: Vec<_> = queue.with_state(|state| {
+/// The next live messages of a queue.
+fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
+    queue.with_state(|state| {
         let live = state.machine.live_from(EntryId(from)).take(SLICE);
         live.map(|entry| {
             let message = Message {
@@ -242,27 +277,40 @@ fn slice_of(node: &Node, queue: &Queue, from: u64) -> Vec<Message> {
             (message, entry.content.into_owned())
         })
         .collect()
-    });
-    slice
-        .into_iter()
-        .filter_map(|(mut message, content)| {
-            message.blob = node.load(queue.store(), &content)?.bytes();
-            Some(message)
-        })
-        .collect()
+    })
 }
 
-fn install_queue(
+/// The message with its bytes. One that has gone meanwhile is left out; so is what cannot be read, which was reported.
+fn loaded(node: &Node, queue: &Queue, (message, content): (Message, Content)) -> Option<Message> {
+    // A compaction may have moved it since; under the lock it stays where it is.
+    let again = || {
+        queue.with_state(|state| {
+            let entry = state.machine.entry(EntryId(message.entry))?;
+            node.load(queue.store(), &entry.content)
+        })
+    };
+    let blob = node.load(queue.store(), &content).or_else(again)?.bytes();
+    Some(Message { blob, ..message })
+}
+
+/// Where the message lies in the queue's segments, if it does.
+fn stored(state: &QueueState, message: &Message) -> Option<Location> {
+    match *state.machine.entry(EntryId(message.entry))?.content {
+        Content::Stored(place) => Some(place),
+        Content::Resident { .. } | Content::Paged(_) => None,
+    }
+}
+
+/// Makes those messages durable in segments that are not. That one is in the journal counts for nothing: no entry before
+/// the snapshot is applied again.
+fn store_missing(
     node: &Node,
-    queue: &Arc<Queue>,
-    index: u64,
-    messages: Vec<Message>,
-) -> Result<(), SnapshotError> {
-    let store = queue.store();
-    let held = |entry: u64| queue.with_state(|state| state.machine.entry(EntryId(entry)).is_some());
-    let (here, missing): (Vec<_>, Vec<_>) = messages
-        .into_iter()
-        .partition(|message| held(message.entry));
+    queue: &Queue,
+    messages: &[Message],
+) -> Result<BTreeMap<u64, Location>, StorageError> {
+    let is_missing =
+        |message: &&Message| queue.with_state(|state| stored(state, message).is_none());
+    let missing: Vec<&Message> = messages.iter().filter(is_missing).collect();
     let parts: Vec<[&[u8]; 1]> = missing.iter().map(|m| [m.blob.as_ref()]).collect();
     let items: Vec<Item<'_>> = missing
         .iter()
@@ -274,39 +322,44 @@ fn install_queue(
         })
         .collect();
     let segments = node.storage.segments();
-    let places = segments.append(store, &items)?;
-    segments.sync(&[store])?;
-    let mut entries: BTreeMap<u64, Entry<Content>> = BTreeMap::new();
-    for (message, place) in missing.iter().zip(places) {
-        entries.insert(
-            message.entry,
-            entry_of(queue, message, Content::Stored(place)),
-        );
-    }
+    let places = segments.append(queue.store(), &items)?;
+    segments.sync(&[queue.store()])?;
+    Ok(items.iter().map(|item| item.id).zip(places).collect())
+}
+
+fn install_queue(
+    node: &Node,
+    queue: &Arc<Queue>,
+    index: u64,
+    messages: Vec<Message>,
+) -> Result<(), SnapshotError> {
+    let store = queue.store();
+    let mut written = store_missing(node, queue, &messages)?;
     let mut blob = Vec::new();
     let settings = node.settings_of(queue);
     queue.with_state(|state| {
         // What is dead in segments stays so: their bytes are still there.
         let mut ledger = state.ledger.dead_only();
-        for message in &here {
-            let content = state.machine.entry(EntryId(message.entry));
-            let content = content.map(|entry| entry.content.into_owned());
-            if let Some(content) = content {
-                entries.insert(message.entry, entry_of(queue, message, content));
-            }
-        }
+        let placed = messages.iter().filter_map(|message| {
+            let place = stored(state, message).or_else(|| written.remove(&message.entry))?;
+            Some((
+                message.entry,
+                entry_of(queue, message, Content::Stored(place)),
+            ))
+        });
+        let entries: BTreeMap<u64, Entry<Content>> = placed.collect();
         for entry in state.machine.live_from(EntryId(0)) {
+            state.memory.leaves(&entry.content);
             if entries.contains_key(&entry.id.0) {
                 continue;
             }
-            state.memory.leaves(&entry.content);
             if let Some((tier, place)) = entry.content.place() {
                 ledger.ended(entry.id, tier == Tier::Durable);
                 node.storage.tier(tier).release(store, &[*place]);
             }
         }
         let first = entries.keys().next().copied();
-        for message in here.iter().chain(&missing) {
+        for message in &messages {
             let counted = message.counted();
             if counted != Counted::default() {
                 ledger.returned(EntryId(message.entry), counted);
@@ -319,6 +372,9 @@ fn install_queue(
         }
         state.ledger = ledger;
     });
+    // A flush has stored these in the meantime.
+    let twice: Vec<Location> = written.into_values().collect();
+    node.storage.segments().release(store, &twice);
     node.storage.checkpoints().put(&[(store, index, &blob)])?;
     Ok(())
 }

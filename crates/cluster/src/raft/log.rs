@@ -44,6 +44,9 @@ pub trait LogNotes: Send + Sync {
     /// A record of the group is durable at this place; `index` is its entry's, for machines, if it
     /// is an entry.
     fn durable(&self, at: Position, index: Option<u64>);
+
+    /// Entries behind this one, counted as machines count, are void. All of them were told as durable.
+    fn truncated(&self, _last_index: u64) {}
 }
 
 /// The control stream of a group.
@@ -105,7 +108,7 @@ impl State {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
-    fn last_log_id(&self) -> Option<LogId> {
+    pub(super) fn last_log_id(&self) -> Option<LogId> {
         let last = self.entries.back().map(|logged| logged.entry.log_id);
         last.or(self.purged)
     }
@@ -513,6 +516,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let from = log_id.index;
+        self.0.notes.truncated(from);
         let durable = {
             let mut state = self.0.state.lock();
             state.truncate(from);

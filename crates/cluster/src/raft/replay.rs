@@ -75,6 +75,11 @@ impl ReplayedLog {
         self.state.purged.map_or(0, |covered| covered.index + 1)
     }
 
+    /// Machine index of the last entry so far.
+    pub fn last_index(&self) -> u64 {
+        self.state.last_log_id().map_or(0, |last| last.index + 1)
+    }
+
     /// Whether the consensus has written anything since the saved state.
     pub fn has_control_records(&self) -> bool {
         self.state.control_index > 0

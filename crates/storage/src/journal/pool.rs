@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
@@ -22,6 +23,8 @@ use crate::place::{FileId, StreamId};
 
 const IN_USE: &str = "journal";
 const FREE: &str = "free";
+/// Time before the first file beyond the cap. It doubles with each: a whole day comes to 19 of them.
+const OVERDRAFT_AFTER: Duration = Duration::from_millis(250);
 
 /// A full file whose live items are not in segments yet.
 #[derive(Debug, Clone)]
@@ -90,6 +93,10 @@ struct Files {
     /// Room that the journal does without for a moment.
     lent_bytes: u64,
     starved: bool,
+    /// Files that were allowed beyond the cap since the journal was last within it.
+    overdrafts: u32,
+    /// The last of them is not taken yet.
+    may_overdraw: bool,
     /// No file is given out any more.
     stopped: bool,
     /// No free file is kept.
@@ -153,6 +160,8 @@ impl Pool {
                 used_bytes,
                 lent_bytes: 0,
                 starved: false,
+                overdrafts: 0,
+                may_overdraw: false,
                 stopped: false,
                 frugal: false,
             }),
@@ -178,11 +187,14 @@ impl Pool {
             if files.stopped {
                 return Ok(None);
             }
+            if files.may_overdraw {
+                break;
+            }
             files.starved = true;
             self.sealed_bell.ring();
             self.room.wait(&mut files);
         }
-        files.starved = false;
+        (files.starved, files.may_overdraw) = (false, false);
         let id = files.next;
         files.next = FileId(id.0 + 1);
         files.used_bytes += capacity;
@@ -246,7 +258,8 @@ impl Pool {
     pub(crate) fn oldest_due(&self) -> Option<SealedFile> {
         let files = self.files.lock();
         let sealed_bytes: u64 = files.sealed.iter().map(|file| file.capacity).sum();
-        let is_due = sealed_bytes > self.bytes_kept || files.starved || files.frugal;
+        let lacks_room = files.starved || files.frugal || files.overdrafts > 0;
+        let is_due = sealed_bytes > self.bytes_kept || lacks_room;
         files.sealed.front().filter(|_| is_due).cloned()
     }
 
@@ -280,6 +293,26 @@ impl Pool {
         if lent_bytes > 0 {
             self.room.notify_all();
         }
+    }
+
+    /// The oldest file has waited so long to be applied. If the journal waits for a file meanwhile, it may be given one
+    /// beyond the cap; answers whether it was.
+    pub(crate) fn overdraw(&self, waited: Duration) -> bool {
+        let mut files = self.files.lock();
+        if !files.starved || waited < OVERDRAFT_AFTER * 2u32.saturating_pow(files.overdrafts) {
+            return false;
+        }
+        files.overdrafts += 1;
+        files.may_overdraw = true;
+        self.room.notify_all();
+        true
+    }
+
+    /// Answers whether the journal was beyond its cap and is no more.
+    pub(crate) fn end_overdraft(&self) -> bool {
+        let mut files = self.files.lock();
+        let is_within = files.used_bytes <= self.bytes_max || files.sealed.is_empty();
+        is_within && std::mem::take(&mut files.overdrafts) > 0
     }
 
     /// Whether the journal waits for a file, or the disk is nearly full.

@@ -1,0 +1,168 @@
+//! Journals that hold a few thousand messages: files are flushed all the time, logs are cut, and whoever was away for a
+//! moment gets a snapshot. Nothing that was confirmed may fall between journal and segments, on any member.
+
+use std::collections::VecDeque;
+
+use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon, say};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::scene::turns;
+use crate::trio::{NODES, Trio};
+
+const SMALL: [&str; 2] = ["storage.journal_file_size=1MiB", "storage.journal_cap=4MiB"];
+const ALL: [u64; 3] = [1, 2, 3];
+const BODY_BYTES: usize = 2_000;
+/// Messages that are more than such a journal.
+const JOURNAL_OF_MESSAGES: u64 = 2_500;
+
+/// A queue, and what it must hold.
+struct Line {
+    name: String,
+    confirmed: VecDeque<u64>,
+    published: u64,
+}
+
+impl Line {
+    fn declare(trio: &Trio, node: u64, spec: &QueueSpec) -> Line {
+        Line {
+            name: trio.channel(node).declare(spec).name,
+            confirmed: VecDeque::new(),
+            published: 0,
+        }
+    }
+
+    /// Publishes and waits for nothing.
+    fn pour(&mut self, channel: &Channel, count: u64) {
+        let numbers = self.published + 1..=self.published + count;
+        let message = |number| Publication::to_queue(&self.name, format!("{number:<BODY_BYTES$}"));
+        channel.publish_at_once(&numbers.map(message).collect::<Vec<_>>());
+        self.published += count;
+    }
+
+    fn fill(&mut self, trio: &Trio, node: u64, count: u64) {
+        let (channel, before) = (trio.channel(node), self.published);
+        channel.confirm_select();
+        self.pour(&channel, count);
+        let acks = channel.outcomes().into_iter().filter(|(_, ack)| *ack);
+        self.confirmed.extend(acks.map(|(tag, _)| before + tag));
+    }
+
+    /// So many of the confirmed ones come, in their order. Others may be in between.
+    fn take(&mut self, trio: &Trio, node: u64, count: usize) {
+        let channel = trio.channel(node);
+        channel.prefetch(100);
+        channel.consume(&ConsumerSpec::of(&self.name));
+        for due in self.confirmed.drain(..count) {
+            loop {
+                let delivery = channel.expect_delivery();
+                let number: u64 = delivery.text().trim().parse().expect("A number.");
+                assert!(
+                    number <= due,
+                    "{}: {number} came, {due} did not\n{}",
+                    self.name,
+                    trio.last_words()
+                );
+                channel.ack(&delivery);
+                if number == due {
+                    break;
+                }
+            }
+        }
+        channel.close();
+    }
+
+    fn expect_whole(mut self, trio: &Trio) {
+        trio.expect_equal_members(std::iter::once(self.name.clone()));
+        self.take(trio, 1, self.confirmed.len());
+    }
+}
+
+fn paging(name: &str) -> QueueSpec {
+    QueueSpec::quorum(name).argument("x-memory-limit", 200_000)
+}
+
+fn kill_and_start(trio: &mut Trio, nodes: &[u64]) {
+    nodes.iter().for_each(|node| trio.kill(*node));
+    trio.restart(nodes);
+}
+
+#[test]
+fn a_queue_that_has_paged_out_keeps_its_first_messages_through_a_restart() {
+    let mut trio = Trio::start();
+    let mut line = Line::declare(&trio, 1, &paging("q"));
+    line.fill(&trio, 1, 500);
+    for node in ALL {
+        let segments = trio.node(node).data_dir().join("segments");
+        let has_any = || segments.read_dir().is_ok_and(|files| files.count() > 0);
+        expect_soon("it has paged out", &true, has_any);
+    }
+    trio.terminate();
+    trio.restart(&ALL);
+    line.expect_whole(&trio);
+}
+
+#[test]
+fn a_member_keeps_what_it_had_before_a_snapshot_through_a_restart() {
+    let mut trio = Trio::of_nodes(NODES, &SMALL);
+    let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
+    line.fill(&trio, 1, 50);
+    trio.expect_equal_members(std::iter::once(line.name.clone()));
+    trio.node(3).pause();
+    // What the first ones find of leaders may be out of date.
+    while line.confirmed.len() < 2 * JOURNAL_OF_MESSAGES as usize {
+        line.fill(&trio, 1, 500);
+    }
+    trio.node(3).resume();
+    trio.expect_equal_members(std::iter::once(line.name.clone()));
+    kill_and_start(&mut trio, &[3]);
+    line.expect_whole(&trio);
+}
+
+/// No file can go before its entries are applied, which takes an election, whose votes take a file.
+#[test]
+fn nodes_that_start_with_full_journals_elect_a_leader() {
+    let mut trio = Trio::of_nodes(NODES, &[SMALL[0], "storage.journal_cap=2MiB"]);
+    let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
+    for _ in 0..2 {
+        line.fill(&trio, 1, 100);
+        kill_and_start(&mut trio, &ALL);
+    }
+    line.fill(&trio, 1, JOURNAL_OF_MESSAGES);
+    line.expect_whole(&trio);
+}
+
+#[test]
+fn members_are_killed_at_random_while_backlogs_grow_and_shrink() {
+    let seed = std::env::var("SLUICEMQ_TEST_SEED").ok();
+    let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("A number."));
+    say(&format!("small journals: SLUICEMQ_TEST_SEED={seed}"));
+    let mut dice = SmallRng::seed_from_u64(seed);
+    let mut trio = Trio::of_nodes(NODES, &SMALL);
+    let mut lines = vec![Line::declare(&trio, 1, &paging("paging"))];
+    for round in 0..3 * turns() {
+        let away = dice.random_range(1..=NODES);
+        let there = away % NODES + 1;
+        let any = dice.random_range(0..lines.len());
+        let pouring = trio.channel(away);
+        lines[any].pour(&pouring, 500);
+        trio.kill(away);
+        lines.push(Line::declare(
+            &trio,
+            there,
+            &QueueSpec::quorum(&format!("q{round}")),
+        ));
+        for any in [0, any, lines.len() - 1] {
+            let line = &mut lines[any];
+            line.fill(&trio, there, dice.random_range(1..JOURNAL_OF_MESSAGES));
+            line.take(&trio, there, dice.random_range(0..=line.confirmed.len()));
+        }
+        trio.restart(&[away]);
+        // While it catches up.
+        lines[any].fill(&trio, there, dice.random_range(1..500));
+        let victims = [&[away][..], &[there], &ALL];
+        kill_and_start(&mut trio, victims[dice.random_range(0..victims.len())]);
+    }
+    // A member's messages are seen only when it leads, but its count tells.
+    lines.into_iter().for_each(|line| line.expect_whole(&trio));
+}
