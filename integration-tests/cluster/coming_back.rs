@@ -81,3 +81,32 @@ fn a_member_that_had_its_state_from_the_others_starts_again() {
     trio.restart(&[1, 2, 3]);
     trio.channel(3).expect_ready("q", 1);
 }
+
+#[test]
+fn a_policy_that_was_lifted_stays_so_under_the_next_leader_and_after_a_restart() {
+    let mut trio = Trio::start();
+    let (http, path) = (trio.http(1), "/api/policies/%2F/tight");
+    let definition = serde_json::json!({"max-length": 2, "message-ttl": 1});
+    let policy = serde_json::json!({"pattern": "", "definition": definition});
+    http.ok("PUT", path, Some(&policy));
+    let channel = trio.channel(1);
+    channel.declare(&QueueSpec::quorum("replicated"));
+    channel.declare(&QueueSpec::durable("local"));
+    trio.expect_voters(std::iter::once("replicated".to_owned()));
+    http.ok("DELETE", path, None);
+    let add_ten = |trio: &Trio, in_all| {
+        let channel = trio.channel(1);
+        for queue in ["replicated", "local"] {
+            let message = Publication::to_queue(queue, "m").with(Properties::persistent());
+            assert!((0..10).all(|_| channel.publish_confirmed(&message)));
+            channel.expect_ready(queue, in_all);
+        }
+    };
+    add_ten(&trio, 10);
+    trio.stop_and_start(trio.leader("replicated", 1));
+    add_ten(&trio, 20);
+    trio.terminate();
+    trio.restart(&[1, 2, 3]);
+    trio.expect_led(std::iter::once("replicated".to_owned()));
+    add_ten(&trio, 30);
+}

@@ -17,7 +17,7 @@ pub(crate) fn name_of(node: u64) -> String {
     format!("rabbit-{node}@127.0.0.1")
 }
 
-fn members(http: &Http, queue: &str) -> BTreeSet<String> {
+pub(crate) fn members(http: &Http, queue: &str) -> BTreeSet<String> {
     let said = http.ok("GET", &status_path(queue), None);
     let members = said.as_array().cloned().unwrap_or_default();
     let names = members

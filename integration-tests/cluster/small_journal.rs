@@ -1,17 +1,21 @@
 //! Journals that hold a few thousand messages: files are flushed all the time, logs are cut, and whoever was away for a
 //! moment gets a snapshot. Nothing that was confirmed may fall between journal and segments, on any member.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon, say};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use serde_json::json;
 
+use crate::members::{members, name_of};
 use crate::scene::turns;
 use crate::trio::{NODES, Trio};
 
 const SMALL: [&str; 2] = ["storage.journal_file_size=1MiB", "storage.journal_cap=4MiB"];
 const ALL: [u64; 3] = [1, 2, 3];
+const LOST_AFTER: Duration = Duration::from_secs(20);
 const BODY_BYTES: usize = 2_000;
 /// Messages that are more than such a journal.
 const JOURNAL_OF_MESSAGES: u64 = 2_500;
@@ -19,7 +23,7 @@ const JOURNAL_OF_MESSAGES: u64 = 2_500;
 /// A queue, and what it must hold.
 struct Line {
     name: String,
-    confirmed: VecDeque<u64>,
+    confirmed: BTreeSet<u64>,
     published: u64,
 }
 
@@ -27,7 +31,7 @@ impl Line {
     fn declare(trio: &Trio, node: u64, spec: &QueueSpec) -> Line {
         Line {
             name: trio.channel(node).declare(spec).name,
-            confirmed: VecDeque::new(),
+            confirmed: BTreeSet::new(),
             published: 0,
         }
     }
@@ -48,26 +52,27 @@ impl Line {
         self.confirmed.extend(acks.map(|(tag, _)| before + tag));
     }
 
-    /// So many of the confirmed ones come, in their order. Others may be in between.
+    /// So many of the confirmed ones come. Others may be in between, and what comes again may come anywhere.
     fn take(&mut self, trio: &Trio, node: u64, count: usize) {
         let channel = trio.channel(node);
         channel.prefetch(100);
         channel.consume(&ConsumerSpec::of(&self.name));
-        for due in self.confirmed.drain(..count) {
-            loop {
-                let delivery = channel.expect_delivery();
-                let number: u64 = delivery.text().trim().parse().expect("A number.");
-                assert!(
-                    number <= due,
-                    "{}: {number} came, {due} did not\n{}",
+        let (left, mut last) = (self.confirmed.len() - count, 0);
+        while self.confirmed.len() > left {
+            let Some(delivery) = channel.delivery_within(LOST_AFTER) else {
+                panic!(
+                    "{} has lost {:?}\n{}",
                     self.name,
+                    self.confirmed,
                     trio.last_words()
                 );
-                channel.ack(&delivery);
-                if number == due {
-                    break;
-                }
+            };
+            let number: u64 = delivery.text().trim().parse().expect("A number.");
+            if self.confirmed.remove(&number) && !delivery.redelivered {
+                assert!(last < number, "{}: {number} came behind {last}", self.name);
+                last = number;
             }
+            channel.ack(&delivery);
         }
         channel.close();
     }
@@ -133,12 +138,43 @@ fn nodes_that_start_with_full_journals_elect_a_leader() {
 }
 
 #[test]
+fn a_member_that_was_removed_while_it_was_away_serves_other_queues_and_can_come_back() {
+    let mut trio = Trio::of_nodes(NODES, &SMALL);
+    let mut left = Line::declare(&trio, 1, &QueueSpec::quorum("left"));
+    let mut other = Line::declare(&trio, 1, &QueueSpec::quorum("other"));
+    trio.expect_voters(["left", "other"].map(String::from).into_iter());
+    left.fill(&trio, 1, 50);
+    trio.expect_equal_members(std::iter::once(left.name.clone()));
+    trio.kill(3);
+    left.fill(&trio, 1, 50);
+    let (http, third) = (trio.http(1), json!({"node": name_of(3)}));
+    let replicas = "/api/queues/quorum/%2F/left/replicas";
+    expect_soon("members", &2, || {
+        http.send("DELETE", &format!("{replicas}/delete"), Some(&third));
+        members(&http, "left").len()
+    });
+    trio.restart(&[3]);
+    for _ in 0..3 {
+        other.fill(&trio, 3, JOURNAL_OF_MESSAGES);
+    }
+    other.expect_whole(&trio);
+
+    http.ok("POST", &format!("{replicas}/add"), Some(&third));
+    trio.expect_voters(std::iter::once(left.name.clone()));
+    kill_and_start(&mut trio, &[3]);
+    left.expect_whole(&trio);
+}
+
+#[test]
 fn members_are_killed_at_random_while_backlogs_grow_and_shrink() {
     let seed = std::env::var("SLUICEMQ_TEST_SEED").ok();
     let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("A number."));
     say(&format!("small journals: SLUICEMQ_TEST_SEED={seed}"));
     let mut dice = SmallRng::seed_from_u64(seed);
     let mut trio = Trio::of_nodes(NODES, &SMALL);
+    // No group begins without all of its members.
+    crate::declare_all(&trio.channel(1));
+    trio.expect_voters(crate::queues().into_iter());
     let mut lines = vec![Line::declare(&trio, 1, &paging("paging"))];
     for round in 0..3 * turns() {
         let away = dice.random_range(1..=NODES);

@@ -369,3 +369,21 @@ fn a_second_broker_on_the_same_data_is_refused() {
         channel.put_all("mine", ["still served"]);
     });
 }
+
+#[test]
+fn a_time_to_live_that_was_lifted_does_not_come_back_with_a_restart() {
+    let mut broker = BrokerProcess::start();
+    let http = integration_tests::http::Http::new(broker.management().expect("It is served."));
+    let policy = serde_json::json!({"pattern": "", "definition": {"message-ttl": 1}});
+    http.ok("PUT", "/api/policies/%2F/brief", Some(&policy));
+    let channel = Connection::open(broker.address()).channel(1);
+    channel.declare(&QueueSpec::quorum("q"));
+    http.ok("DELETE", "/api/policies/%2F/brief", None);
+    channel.put_all("q", ["stays"]);
+    broker.kill9();
+    broker.restart();
+    assert_eq!(
+        Connection::open(broker.address()).channel(1).take_all("q"),
+        ["stays"]
+    );
+}

@@ -345,6 +345,12 @@ impl StateMachine for QueueGroup {
         });
     }
 
+    /// A message gets the time to live that its queue has when it is taken in.
+    fn awaits_news(&self) -> bool {
+        self.node()
+            .is_some_and(|node| node.is_catching_up() || node.is_cut_off())
+    }
+
     fn lead(&self) {
         let Some(node) = self.node.upgrade() else {
             return;

@@ -129,6 +129,11 @@ impl Ledger {
         self.dead.insert(id.0);
     }
 
+    /// The entry lives, whatever this node took it for: it ended here under a leadership that did not last to log it.
+    pub(crate) fn lives(&mut self, id: EntryId) {
+        self.dead.remove(id.0);
+    }
+
     /// Whether an entry whose bytes are in a segment is gone.
     pub(crate) fn is_dead(&self, id: u64) -> bool {
         self.dead.contains(id)

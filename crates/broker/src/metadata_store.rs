@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::metadata::{Metadata, MetadataChange, Outcome};
+use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
@@ -345,6 +345,20 @@ impl MetadataMachine {
     }
 }
 
+/// After a start a replicated log is applied again while the queues are at work. A limit or a time to live that was
+/// lifted long ago must not come over them once more.
+fn save_now(node: &Node) {
+    let mut blob = Vec::new();
+    if let Some(index) = node.metadata.checkpoint(&mut blob)
+        && let Err(error) = node
+            .storage
+            .checkpoints()
+            .put(&[(METADATA_STORE, index, &blob)])
+    {
+        node.fail(&error.to_string());
+    }
+}
+
 impl StateMachine for MetadataMachine {
     type Context = Waiting;
 
@@ -359,10 +373,15 @@ impl StateMachine for MetadataMachine {
             return Bytes::new();
         }
         let mut waiting = waiting.into_iter();
+        let mut reconfigures = false;
         node.metadata
             .apply_entry(entry.index, &entry.payload, |_, outcome, asked| {
                 if let Ok(outcome) = &outcome {
                     node.on_events(&outcome.events);
+                    reconfigures |= outcome
+                        .events
+                        .iter()
+                        .any(|event| matches!(event, MetadataEvent::QueueReconfigured { .. }));
                 }
                 let here = match waiting.next() {
                     Some(Waiting::Here(answer)) => Some(answer),
@@ -373,6 +392,9 @@ impl StateMachine for MetadataMachine {
                     let _ = answer.send((entry.index, outcome));
                 }
             });
+        if reconfigures && node.replication.is_some() {
+            save_now(&node);
+        }
         node.tell_applied(askers(&entry.payload), &entry);
         Bytes::new()
     }

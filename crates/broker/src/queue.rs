@@ -632,11 +632,16 @@ impl Queue {
     pub(crate) fn reconfigure(self: &Arc<Self>, node: &Node, settings: &QueueSettings) {
         let mut after = After::default();
         self.gate.reconfigure(node, self, settings);
-        self.act(node, &mut after, |machine, now, effects| {
-            machine.reconfigure(now, settings, effects);
-        });
+        // A follower as well: it stamps messages by them, and may come to lead.
+        self.set_rules(settings);
+        self.act(node, &mut after, QueueMachine::enforce_rules);
         node.carry_out(self, after);
         self.let_in(node);
+    }
+
+    /// Messages that come from here on are taken in under these settings.
+    pub(crate) fn set_rules(&self, settings: &QueueSettings) {
+        self.while_cold(|state| state.machine.set_rules(clock::now(), settings));
     }
 
     /// A deadline of the queue has come.

@@ -389,7 +389,10 @@ fn replay_metadata(
                 node.queues.remove(&record.id);
             }
             MetadataEvent::QueueReconfigured { record } => {
-                // At the end: the journal may still bring messages that belong before others.
+                if let Some(queue) = node.queue(record.id) {
+                    queue.set_rules(&record.settings);
+                }
+                // Enforced at the end: the journal may still bring messages that belong before others.
                 stores.reconfigured.insert(record.id);
             }
             _ => {}

@@ -12,6 +12,7 @@ mod balance;
 pub(crate) mod calls;
 pub(crate) mod enquiry;
 mod figures;
+mod install;
 mod inward;
 mod known;
 mod leases;
@@ -295,6 +296,10 @@ impl Replication {
     ) -> Result<(), OpenError> {
         let runtime = tokio::runtime::Handle::current();
         let options = &self.options;
+        if options.alone {
+            // It has most likely filled up while the majority was missing.
+            journal.overdraw_once();
+        }
         let listener = options.listener.try_clone().map_err(OpenError::Thread)?;
         listener.set_nonblocking(true).map_err(OpenError::Thread)?;
         runtime.block_on(async {

@@ -22,7 +22,7 @@ pub use links::{
     Acquaintance, CallNumbers, LinkError, LinkSecurity, LinkStream, Links, Secret, Securing,
     Service, Skill, TcpOptions, TcpTransport, Transport, Unreachable,
 };
-pub use machine::{Abandoned, CommittedEntry, SnapshotMachine, StateMachine};
+pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
 pub use raft::{
     Beginning, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes, ReplayedLog,
     control_stream,

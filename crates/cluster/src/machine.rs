@@ -2,6 +2,8 @@
 //!
 //! Only the contract; the commands inside an entry are the machine's own language.
 
+use std::io;
+
 use bytes::Bytes;
 use storage::Position;
 
@@ -71,7 +73,17 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// This node leads no more; what it did beyond the log is void.
     fn follow(&self) {}
+
+    /// Whether it lacks news from elsewhere that entries should be applied by. A follower waits a little for them.
+    fn awaits_news(&self) -> bool {
+        false
+    }
 }
+
+/// Room that is written once, read once, and given back when it is dropped.
+pub trait Scratch: io::Read + io::Write + io::Seek + Send + Sync {}
+
+impl<T: io::Read + io::Write + io::Seek + Send + Sync> Scratch for T {}
 
 /// A machine that can be copied to a member whose log is too far behind. Replicated groups ask for it;
 /// a group of one restores itself from the checkpoints and segments of `storage`.
@@ -84,10 +96,16 @@ pub trait SnapshotMachine: StateMachine {
     /// its locks in slices and writes what holds at the index that it answers.
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, Self::Error>;
 
-    /// Replaces the state by that of a snapshot as of `index`; all or nothing.
+    /// Where a snapshot is kept while it arrives. Memory will do for a small machine only.
+    fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
+        Ok(Box::new(io::Cursor::new(Vec::new())))
+    }
+
+    /// Replaces the state by that of a snapshot as of `index`. One that is cut short by a fault or a crash
+    /// leaves a state to which the log can still be applied.
     fn install(
         &self,
         index: u64,
-        chunks: &mut dyn Iterator<Item = Bytes>,
+        chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), Self::Error>;
 }

@@ -5,6 +5,7 @@
 
 mod adapter;
 mod alone;
+mod arriving;
 mod control;
 mod election;
 mod followers;

@@ -1,7 +1,7 @@
 //! The machine that is replicated here: it keeps every entry.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -79,9 +79,9 @@ impl StateMachine for ListMachine {
 }
 
 impl SnapshotMachine for ListMachine {
-    type Error = Infallible;
+    type Error = io::Error;
 
-    fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, Infallible> {
+    fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> io::Result<u64> {
         let entries = self.entries.lock().clone();
         for some in entries.chunks(3) {
             let mut bytes = BytesMut::new();
@@ -100,10 +100,11 @@ impl SnapshotMachine for ListMachine {
     fn install(
         &self,
         _index: u64,
-        chunks: &mut dyn Iterator<Item = Bytes>,
-    ) -> Result<(), Infallible> {
+        chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
+    ) -> io::Result<()> {
         let mut installed = Vec::new();
-        for mut chunk in chunks {
+        for chunk in chunks {
+            let mut chunk = chunk?;
             while chunk.has_remaining() {
                 let (index, len) = (chunk.get_u64(), chunk.get_u32());
                 installed.push((index, chunk.split_to(len as usize)));

@@ -197,6 +197,10 @@ impl Background {
             return Ok(true);
         }
         let segments = self.tier(tier);
+        let Some(_places) = segments.places.try_write() else {
+            self.pool.end_loan();
+            return Ok(false);
+        };
         if let Some(store) = segments.take_wasteful() {
             Moving::to(tier, segments, &self.owner).compact(store)?;
         }

@@ -176,6 +176,11 @@ impl<T: Send + 'static> Journal<T> {
         self.record_bytes_max
     }
 
+    /// For what must be written before there is an owner who could make room: the next file may go beyond the cap.
+    pub fn overdraw_once(&self) {
+        self.pool.overdraw_once();
+    }
+
     /// A look at the journal.
     pub fn status(&self) -> JournalStatus {
         let pool = self.pool.status();

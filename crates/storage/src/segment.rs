@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{io, mem};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use self::account::{Account, Survey};
 pub(crate) use self::format::Entry;
@@ -104,6 +104,8 @@ pub struct SegmentStore {
     bell: Arc<Bell>,
     /// Whether the disk has said that files have one name only.
     links_refused: AtomicBool,
+    /// Held for writing by a compaction.
+    pub(crate) places: RwLock<()>,
 }
 
 #[derive(Debug, Default)]
@@ -148,6 +150,7 @@ impl SegmentStore {
             dead: Mutex::default(),
             bell,
             links_refused: AtomicBool::new(false),
+            places: RwLock::default(),
         })
     }
 
@@ -161,6 +164,16 @@ impl SegmentStore {
                 return self.append_to(store, &held, &mut writer, items);
             }
         }
+    }
+
+    /// Nothing is compacted during the work: for whoever appends items, or notes places, that the owner does not answer for
+    /// yet. A compaction would take them for dead.
+    pub fn without_compaction<T>(&self, work: impl FnOnce() -> T) -> T {
+        let places = self.places.read();
+        let done = work();
+        drop(places);
+        self.bell.ring();
+        done
     }
 
     fn append_to(

@@ -112,6 +112,12 @@ impl<C: Handle> QueueMachine<C> {
     /// The settings have changed. Limits, timeouts and the dead-letter strategy apply at once;
     /// the expiry of messages that are in the queue stays.
     pub fn reconfigure(&mut self, now: Timestamp, settings: &QueueSettings, out: &mut Effects<C>) {
+        self.set_rules(now, settings);
+        self.enforce_rules(now, out);
+    }
+
+    /// The first half of `reconfigure`, for whoever takes in what was decided elsewhere or earlier: no message leaves.
+    pub fn set_rules(&mut self, now: Timestamp, settings: &QueueSettings) {
         let single_active = self.rules.single_active;
         self.rules = Rules::new(self.rules.kind, settings);
         // rabbitmq: whatever a policy changes, an idle queue has the whole time from then on
@@ -120,6 +126,10 @@ impl<C: Handle> QueueMachine<C> {
         self.rules.single_active = single_active;
         self.reset_timeouts();
         self.reset_expiring();
+    }
+
+    /// The second half: what the rules have no room for leaves.
+    pub fn enforce_rules(&mut self, now: Timestamp, out: &mut Effects<C>) {
         if self.rules.on_death != OnDeath::KeepUntilConfirmed {
             self.drop_dead_letters(out);
         }

@@ -35,6 +35,20 @@ impl Ranges {
         }
     }
 
+    pub(crate) fn remove(&mut self, id: u64) {
+        let before = self.ranges.range(..=id).next_back();
+        let Some((&first, &last)) = before.filter(|(_, last)| **last >= id) else {
+            return;
+        };
+        self.ranges.remove(&first);
+        if first < id {
+            self.ranges.insert(first, id - 1);
+        }
+        if id < last {
+            self.ranges.insert(id + 1, last);
+        }
+    }
+
     pub(crate) fn contains(&self, id: u64) -> bool {
         let before = self.ranges.range(..=id).next_back();
         before.is_some_and(|(_, last)| *last >= id)
@@ -102,6 +116,15 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn an_id_is_taken_out_of_any_place_in_a_range() {
+        let mut ranges = Ranges::from_iter([(1, 9), (20, 20)]);
+        for id in [1, 5, 9, 15, 20] {
+            ranges.remove(id);
+        }
+        assert_eq!(Vec::from_iter(ranges.iter()), [(2, 4), (6, 8)]);
+    }
 
     #[test]
     fn ids_in_any_order_come_to_few_ranges() {

@@ -82,7 +82,11 @@ impl Queue {
         }
         let mut after = After::default();
         self.state.lock().return_handed_out();
-        self.act(node, &mut after, |_, _, _| {});
+        self.act(node, &mut after, |machine, now, effects| {
+            // Nobody has told this node when it was used last.
+            machine.touch(now);
+            machine.enforce_rules(now, effects);
+        });
         node.carry_out(self, after);
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use broker_core::queue::{
     Consumer, Entry, EntryId, Pause, QueueFault, QueueMachine, ReturnCause, Settlement,
 };
-use broker_core::settings::{QueueKind, QueueSettings};
 
 use super::{After, Queue, QueueState};
 use crate::clock;
@@ -20,25 +19,21 @@ impl Queue {
     pub(crate) fn step_down(&self, node: &Node) {
         let settings = node.settings_of(self);
         self.with_state(|state| {
-            let entries: Vec<Entry<Content>> = state
-                .machine
-                .live_from(EntryId(0))
-                .map(|entry| Entry {
-                    id: entry.id,
-                    content: entry.content.into_owned(),
-                    bytes: entry.bytes,
-                    priority: Some(entry.priority),
-                    persistent: entry.persistent,
-                    expires_at: entry.expires_at,
-                    delivery_count: entry.delivery_count,
-                    acquired_count: entry.acquired_count,
-                })
-                .collect();
-            let counted: Vec<_> = state.ledger.counted().collect();
-            state.replace(self.kind, settings.as_deref(), entries.into_iter());
-            for (id, counted) in counted {
-                counted.restore(&mut state.machine, id);
+            let entries = state.machine.live_from(EntryId(0)).map(|entry| Entry {
+                id: entry.id,
+                content: entry.content.into_owned(),
+                bytes: entry.bytes,
+                priority: Some(entry.priority),
+                persistent: entry.persistent,
+                expires_at: entry.expires_at,
+                delivery_count: entry.delivery_count,
+                acquired_count: entry.acquired_count,
+            });
+            let mut machine = QueueMachine::new(self.kind, &settings, clock::now());
+            for entry in entries {
+                machine.restore(entry);
             }
+            state.replace(machine);
         });
     }
 
@@ -91,17 +86,11 @@ impl Queue {
 }
 
 impl QueueState {
-    /// A machine with these messages and nobody who holds any.
-    pub(crate) fn replace(
-        &mut self,
-        kind: QueueKind,
-        settings: Option<&QueueSettings>,
-        entries: impl Iterator<Item = Entry<Content>>,
-    ) {
-        let none = QueueSettings::default();
-        self.machine = QueueMachine::new(kind, settings.unwrap_or(&none), clock::now());
-        for entry in entries {
-            self.machine.restore(entry);
+    /// Goes on with a machine in which nobody holds anything; its messages stand as the ledger says.
+    pub(crate) fn replace(&mut self, machine: QueueMachine<Content>) {
+        self.machine = machine;
+        for (id, counted) in self.ledger.counted() {
+            counted.restore(&mut self.machine, id);
         }
         self.effects.clear();
         self.holders.clear();

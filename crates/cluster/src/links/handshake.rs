@@ -42,6 +42,8 @@ pub enum Skill {
     Partings,
     /// A batch for the leader names the term that it is meant for.
     Terms,
+    /// The end of a snapshot may be said again while it is installed.
+    Reminders,
 }
 
 impl Skill {
@@ -54,7 +56,7 @@ impl Skill {
             Self::Relays => 5,
             Self::Leaves => 6,
             Self::Excuses | Self::Partings => 7,
-            Self::Terms => 8,
+            Self::Terms | Self::Reminders => 8,
         }
     }
 }

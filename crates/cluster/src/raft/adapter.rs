@@ -10,6 +10,7 @@ use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::arriving::Spool;
 use super::group::Shared;
 use super::pending::{Outcome, Pending, Source};
 use super::types::{
@@ -22,12 +23,16 @@ use crate::machine::{CommittedEntry, SnapshotMachine};
 /// How long an entry that is committed waits for this node's disk. A disk that fails stops the node.
 const OWN_DISK_TIME_MAX: Duration = Duration::from_secs(30);
 const OWN_DISK_LOOK: Duration = Duration::from_millis(1);
+/// How long a follower waits for what its machine lacks.
+const NEWS_TIME_MAX: Duration = Duration::from_secs(5);
+const NEWS_LOOK: Duration = Duration::from_millis(5);
 
 /// What was applied, for openraft.
 pub(super) struct Adapter<M: SnapshotMachine> {
     shared: Arc<Shared<M>>,
     applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
+    awaits_since: Option<Instant>,
 }
 
 impl<M: SnapshotMachine> Clone for Adapter<M> {
@@ -36,6 +41,7 @@ impl<M: SnapshotMachine> Clone for Adapter<M> {
             shared: Arc::clone(&self.shared),
             applied: self.applied.clone(),
             membership: self.membership.clone(),
+            awaits_since: None,
         }
     }
 }
@@ -81,6 +87,7 @@ impl<M: SnapshotMachine> Adapter<M> {
             shared,
             applied,
             membership,
+            awaits_since: None,
         }
     }
 
@@ -121,6 +128,19 @@ impl<M: SnapshotMachine> Adapter<M> {
         while self.shared.log.position(index).is_none() && Instant::now() < end {
             tokio::time::sleep(OWN_DISK_LOOK).await;
         }
+    }
+
+    /// See `StateMachine::awaits_news`. A leader has clients who wait for it.
+    async fn await_news(&mut self) {
+        let shared = &self.shared;
+        while shared.machine.awaits_news() {
+            let since = *self.awaits_since.get_or_insert_with(Instant::now);
+            if since.elapsed() > NEWS_TIME_MAX || shared.leading_term().is_some() {
+                return;
+            }
+            tokio::time::sleep(NEWS_LOOK).await;
+        }
+        self.awaits_since = None;
     }
 
     fn apply_batch(
@@ -197,6 +217,7 @@ impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
         I::IntoIter: Send,
     {
         let mut answers = Vec::new();
+        self.await_news().await;
         for entry in entries {
             let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
             if is_batch {
@@ -213,7 +234,9 @@ impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<Chunks>, StorageError> {
-        Ok(Box::new(Chunks::Received(Vec::new())))
+        Ok(Box::new(Chunks::Received(Spool::new(Box::new(
+            std::io::Cursor::new(Vec::new()),
+        )))))
     }
 
     async fn install_snapshot(
@@ -230,9 +253,8 @@ impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
         };
         let shared = Arc::clone(&self.shared);
         let index = log_id.index + 1;
-        let installing = tokio::task::spawn_blocking(move || {
-            shared.machine.install(index, &mut chunks.into_iter())
-        });
+        let installing =
+            tokio::task::spawn_blocking(move || shared.machine.install(index, &mut chunks.read()));
         let installed = installing.await.map_err(|error| fault(error.to_string()))?;
         installed.map_err(|error| fault(error.to_string()))?;
         let membership = meta.last_membership.clone();

@@ -36,7 +36,7 @@ impl Ear {
         *self.0.lock() = Some(Instant::now());
     }
 
-    fn heard(&self) -> Option<Instant> {
+    pub(super) fn heard(&self) -> Option<Instant> {
         *self.0.lock()
     }
 }
@@ -101,6 +101,7 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
         let Some(shared) = group.upgrade() else {
             return;
         };
+        shared.drop_tail_if_removed(&raft).await;
         look = shared.links.next_look(LOOK_EVERY);
         let (leads, voters) = {
             let metrics = metrics.borrow();

@@ -18,14 +18,14 @@ use tokio::time::Instant;
 
 use super::adapter::{Adapter, Standing};
 use super::alone;
+use super::arriving::Arriving;
 use super::election::{self, Ear};
 use super::followers::Followers;
 use super::former_leaders::FormerLeaders;
 use super::forwarding::{Forwarded, Held, Step};
 use super::hand_over::Leave;
-use super::inbound::Arriving;
 use super::log::{LogDisk, LogNotes, RaftLog};
-use super::network::Network;
+use super::network::{Network, Sending};
 use super::newcomer::Newcomer;
 use super::outside::{Believed, Outside};
 use super::replay::ReplayedLog;
@@ -74,6 +74,8 @@ pub enum Beginning<'a> {
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a new member may take to catch up before others may be tried.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
+/// Entries that stay in memory, beyond the journal, for a member that is being sent a snapshot.
+const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 /// How often a group looks whether anything has changed that nobody tells it.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -120,6 +122,7 @@ pub(super) struct Shared<M: SnapshotMachine> {
     /// Batches that came from other nodes while leadership was on its way. Bounded by their proposers.
     pub(super) asked: Mutex<Vec<(NodeId, Frame)>>,
     pub(super) arriving: Arriving,
+    sending: Sending,
     observer: RwLock<Option<Weak<dyn AppliedObserver>>>,
 }
 
@@ -191,6 +194,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             forwarded: Mutex::default(),
             former: Mutex::default(),
             arriving: Arriving::default(),
+            sending: Sending::default(),
             observer: RwLock::new(None),
         });
         let raft = shared.start(times).await?;
@@ -225,6 +229,12 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// The machine's checkpoints up to `flushed` are durable: the log lets go of what they cover.
     pub fn covered(&self, flushed: u64) {
+        // Who gets a snapshot needs all that has come since it began, or the next one.
+        if self.shared.sending.try_write().is_err()
+            && self.shared.log.bytes() < KEPT_FOR_SNAPSHOT_BYTES_MAX
+        {
+            return;
+        }
         let applied = self.shared.applied_index.load(Ordering::Acquire);
         let covered = flushed.min(applied);
         if self.shared.covered.fetch_max(covered, Ordering::AcqRel) >= covered {
@@ -308,6 +318,7 @@ impl<M: SnapshotMachine> Shared<M> {
             stream: self.stream,
             leave: self.leave.clone(),
             followers: self.followers.clone(),
+            sending: Arc::clone(&self.sending),
         };
         let covered = self.covered.load(Ordering::Acquire);
         let (last_log_id, membership) = self.log.covered(covered);
@@ -362,7 +373,7 @@ impl<M: SnapshotMachine> Shared<M> {
         (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id().get_term())
     }
 
-    fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> u64 {
         let Some(raft) = self.raft.get() else {
             return 0;
         };

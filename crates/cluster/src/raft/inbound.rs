@@ -1,69 +1,25 @@
 //! What other members and nodes ask of a group on this node.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 use openraft::Snapshot;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use parking_lot::Mutex;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::arriving::{Arrived, Parts, Spool};
 use super::forwarding::{Forwarded, Step};
 use super::group::Shared;
 use super::hand_over;
 use super::network::SnapshotPiece;
 use super::newcomer;
 use super::pending::{Outcome, Pending, Source};
-use super::types::{Chunks, Command, SnapshotMeta, TypeConfig, Vote};
+use super::types::{Chunks, Command, TypeConfig};
 use crate::group::NodeId;
 use crate::links::{Frame, Inbound, Kind};
 use crate::machine::{Abandoned, SnapshotMachine};
-
-/// Snapshots that arrive at once; more are refused, and come again.
-const ARRIVING_MAX: usize = 2;
-
-/// Snapshots on their way to this member, by sender and number.
-#[derive(Default)]
-pub(super) struct Arriving(Mutex<HashMap<(NodeId, u64), Parts>>);
-
-struct Parts {
-    vote: Vote,
-    meta: SnapshotMeta,
-    chunks: Vec<Bytes>,
-}
-
-impl Arriving {
-    fn begin(&self, key: (NodeId, u64), vote: Vote, meta: SnapshotMeta) {
-        let mut arriving = self.0.lock();
-        // A sender that began again has given up what it sent before.
-        arriving.retain(|(node, _), _| *node != key.0);
-        if arriving.len() < ARRIVING_MAX {
-            let chunks = Vec::new();
-            arriving.insert(key, Parts { vote, meta, chunks });
-        }
-    }
-
-    /// A chunk that is not the next one ends the snapshot: something between was lost.
-    fn chunk(&self, key: (NodeId, u64), number: u64, chunk: Bytes) {
-        let mut arriving = self.0.lock();
-        match arriving.get_mut(&key) {
-            Some(parts) if parts.chunks.len() as u64 == number => parts.chunks.push(chunk),
-            _ => drop(arriving.remove(&key)),
-        }
-    }
-
-    fn end(&self, key: (NodeId, u64), chunks: u64) -> Option<Parts> {
-        let parts = self.0.lock().remove(&key)?;
-        (parts.chunks.len() as u64 == chunks).then_some(parts)
-    }
-
-    fn forget(&self, node: NodeId) {
-        self.0.lock().retain(|(from, _), _| *from != node);
-    }
-}
 
 impl<M: SnapshotMachine> Inbound for Shared<M> {
     fn receive(&self, from: NodeId, frame: Frame) {
@@ -147,31 +103,47 @@ impl<M: SnapshotMachine> Shared<M> {
 
     fn on_snapshot(self: Arc<Self>, from: NodeId, frame: Frame) {
         let key = (from, frame.number);
-        match postcard::from_bytes(&frame.body) {
-            Ok(SnapshotPiece::Begin { vote, meta }) => self.arriving.begin(key, vote, meta),
-            Ok(SnapshotPiece::Chunk { number, bytes }) => self.arriving.chunk(key, number, bytes),
-            Ok(SnapshotPiece::End { chunks }) => {
-                let (Some(raft), parts) = (self.raft(), self.arriving.end(key, chunks)) else {
-                    return;
-                };
-                self.links.runtime().clone().spawn(async move {
-                    let mut answer = None;
-                    if let Some(Parts { vote, meta, chunks }) = parts {
-                        if !self.may_follow(vote).await {
-                            return;
-                        }
-                        tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,
-                            "the state of another member is installed");
-                        let snapshot = Box::new(Chunks::Received(chunks));
-                        let snapshot = Snapshot { meta, snapshot };
-                        answer = raft.install_full_snapshot(vote, snapshot).await.ok();
-                        self.ear.hear();
-                    }
-                    self.reply(from, frame.number, &answer);
-                });
-            }
-            Err(error) => garbled(from, &error),
+        let kept = match postcard::from_bytes(&frame.body) {
+            Ok(SnapshotPiece::Begin { vote, meta }) => self.machine.scratch().map(|scratch| {
+                let chunks = Spool::new(scratch);
+                self.arriving.begin(key, Parts { vote, meta, chunks });
+            }),
+            Ok(SnapshotPiece::Chunk { number, bytes }) => self.arriving.chunk(key, number, &bytes),
+            Ok(SnapshotPiece::End { chunks }) => return self.on_snapshot_end(key, chunks),
+            Err(error) => return garbled(from, &error),
+        };
+        if let Err(error) = kept {
+            tracing::error!(stream = %self.stream, %error, "the state of another member cannot be kept while it arrives");
         }
+    }
+
+    fn on_snapshot_end(self: Arc<Self>, (from, number): (NodeId, u64), chunks: u64) {
+        let parts = match self.arriving.end((from, number), chunks) {
+            Arrived::Whole(parts) => parts,
+            Arrived::BeingInstalled => return,
+            Arrived::InVain => return self.reply(from, number, &None::<SnapshotResponse<u64>>),
+        };
+        self.links.runtime().clone().spawn(async move {
+            let answer = self.install(from, *parts).await;
+            self.reply(from, number, &answer);
+            self.arriving.installed();
+        });
+    }
+
+    async fn install(&self, from: NodeId, parts: Parts) -> Option<SnapshotResponse<u64>> {
+        let Parts { vote, meta, chunks } = parts;
+        if !self.may_follow(vote).await {
+            return None;
+        }
+        tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,
+            "the state of another member is installed");
+        let snapshot = Box::new(Chunks::Received(chunks));
+        let answer = self
+            .raft()?
+            .install_full_snapshot(vote, Snapshot { meta, snapshot })
+            .await;
+        self.ear.hear();
+        answer.ok()
     }
 
     /// Another node took a batch and asks this one, as the leader, to propose it.

@@ -230,6 +230,15 @@ impl RaftLog {
         last.map_or(0, |last| last.index + 1)
     }
 
+    /// Of all batches in it. Costs a pass over them.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |logged: &Logged| match &logged.entry.payload {
+            EntryPayload::Normal(command) => command.payload.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        };
+        self.0.state.lock().entries.iter().map(bytes).sum()
+    }
+
     pub(crate) fn disk(&self) -> &dyn LogDisk {
         &*self.0.disk
     }

@@ -16,23 +16,30 @@ use openraft::{EmptyNode, Snapshot};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::StreamId;
-use tokio::sync::mpsc;
+use tokio::sync::{RwLock, mpsc};
 use tokio::time::Instant;
 
 use super::followers::Followers;
 use super::hand_over::Leave;
 use super::types::{Chunks, SnapshotMeta, TypeConfig, Vote};
 use crate::group::NodeId;
-use crate::links::{Kind, Links};
+use crate::links::{Kind, Links, Skill};
 
 /// Chunks of a snapshot that are read ahead of the link.
 const CHUNKS_AHEAD: usize = 4;
 /// How long to wait when the link takes no more.
-const LINK_FULL_PAUSE: Duration = Duration::from_millis(20);
-/// How long a member may take to install what it was sent. A link may have lost the end of it.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+const LINK_FULL_PAUSE: Duration = Duration::from_millis(2);
+/// How often a member is asked what has become of a snapshot. It may install for long, or have started anew.
+const REMIND_EVERY: Duration = Duration::from_millis(500);
+/// The same for one of the release before, which answers that it has none.
+const REMIND_OLDER_AFTER: Duration = Duration::from_secs(30);
+/// A snapshot leaves the link to others while so much waits: heartbeats of all groups go the same way.
+const LINK_BYTES_MAX: usize = 4 << 20;
 /// How soon a member that cannot be reached is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Held for reading by whoever sends a snapshot.
+pub(super) type Sending = Arc<RwLock<()>>;
 
 #[derive(Clone)]
 pub(super) struct Network {
@@ -40,6 +47,7 @@ pub(super) struct Network {
     pub(super) stream: StreamId,
     pub(super) leave: Leave,
     pub(super) followers: Followers,
+    pub(super) sending: Sending,
 }
 
 /// The way to one member.
@@ -48,6 +56,7 @@ pub(super) struct Member {
     stream: StreamId,
     leave: Leave,
     followers: Followers,
+    sending: Sending,
     to: NodeId,
 }
 
@@ -79,6 +88,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             stream: self.stream,
             leave: self.leave.clone(),
             followers: self.followers.clone(),
+            sending: Arc::clone(&self.sending),
             to: NodeId(target),
         }
     }
@@ -100,9 +110,10 @@ impl Member {
 
     async fn push(&self, number: u64, piece: &SnapshotPiece) -> Result<(), StreamError> {
         let body = postcard::to_stdvec(piece).map_err(|error| NetworkError::new(&error))?;
-        while !self
-            .links
-            .send(self.to, Kind::Snapshot, self.stream, number, &body)
+        while self.links.waiting_bytes(self.to) > LINK_BYTES_MAX
+            || !self
+                .links
+                .send(self.to, Kind::Snapshot, self.stream, number, &body)
         {
             if !self.links.is_up(self.to) {
                 return Err(NotReachable::new(&crate::links::Unreachable(self.to)).into());
@@ -122,7 +133,8 @@ impl Member {
             return Err(NetworkError::new(&crate::links::Unreachable(self.to)).into());
         };
         let unreachable = |error: crate::links::Unreachable| NotReachable::new(&error);
-        let (call, answer) = self.links.expect(self.to).map_err(unreachable)?;
+        let _sending = self.sending.read().await;
+        let (call, mut answer) = self.links.expect(self.to).map_err(unreachable)?;
         self.push(call.0, &SnapshotPiece::Begin { vote, meta })
             .await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
@@ -137,12 +149,17 @@ impl Member {
         }
         let read = reading.await.map_err(|error| NetworkError::new(&error))?;
         read.map_err(|why| NetworkError::new(&std::io::Error::other(why)))?;
-        self.push(call.0, &SnapshotPiece::End { chunks: number })
-            .await?;
-        let answer = tokio::time::timeout(ANSWER_TIME_MAX, answer)
-            .await
-            .map_err(|error| NetworkError::new(&error))?
-            .map_err(|error| NetworkError::new(&error))?;
+        let patience = match self.links.has(self.to, Skill::Reminders) {
+            true => REMIND_EVERY,
+            false => REMIND_OLDER_AFTER,
+        };
+        let answer = loop {
+            self.push(call.0, &SnapshotPiece::End { chunks: number })
+                .await?;
+            if let Ok(answer) = tokio::time::timeout(patience, &mut answer).await {
+                break answer.map_err(|error| NetworkError::new(&error))?;
+            }
+        };
         let answer: Option<SnapshotResponse<u64>> =
             postcard::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
         answer.ok_or_else(|| NotReachable::new(&crate::links::Unreachable(self.to)).into())

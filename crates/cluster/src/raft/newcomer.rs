@@ -194,7 +194,8 @@ impl<M: SnapshotMachine> Shared<M> {
             let has_begun = answers.iter().any(|answer| answer.company.began_with_asker);
             let mut memories = answers.iter().map(|answer| answer.memory);
             if !has_begun && memories.any(|memory| memory.tells_of_life_of(here)) {
-                self.fall_behind().await;
+                self.fall_behind("this member begins with nothing, the others do not")
+                    .await;
                 return;
             }
             for answer in &answers {
@@ -222,10 +223,9 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    async fn fall_behind(&self) {
+    pub(super) async fn fall_behind(&self, why: &str) {
         self.newcomer.set(Part::Behind);
-        tracing::info!(stream = %self.stream,
-            "this member begins with nothing, the others do not: it votes once it has caught up");
+        tracing::info!(stream = %self.stream, "{why}: it votes once it has caught up");
         if let Err(error) = self.log.set_behind(true).await {
             tracing::error!(stream = %self.stream, %error, "it cannot be noted that this member is behind");
         }
@@ -314,6 +314,8 @@ impl<M: SnapshotMachine> Shared<M> {
             // It has not even the first entry, and perhaps nobody leads who could send it.
             others.clone_from(&self.newcomer.told_members);
         }
+        // Its own log may name only members that were removed like itself.
+        others.extend(self.outside.last_members().into_iter().map(NodeId));
         others.remove(&here);
         let answers = self.recall(others.iter().copied(), &[]).await;
         let all = !others.is_empty() && answers.len() == others.len();

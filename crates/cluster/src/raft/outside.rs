@@ -1,19 +1,24 @@
 //! A group in the eyes of a node that is no member: it hears no heartbeats, so leaders show themselves.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::group::Shared;
+use super::types::{LeaderId, LogId, Raft, Vote};
 use crate::group::NodeId;
 use crate::links::Kind;
 use crate::machine::SnapshotMachine;
 
 /// How long a leader is believed to lead after it has shown itself.
 const BELIEVED_FOR: Duration = Duration::from_secs(2);
+/// Longer than that: whoever was shown to be outside has not become a member since.
+const LEFT_ALONE_AFTER: Duration = Duration::from_secs(3);
 
 /// What a leader shows.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -77,6 +82,37 @@ impl Outside {
 }
 
 impl<M: SnapshotMachine> Shared<M> {
+    /// Nobody tells a member that was removed what has become of its last entries, and as long as they are not applied their
+    /// journal file cannot go. The others have all that counts: it drops them, and has no say until it has caught up again.
+    pub(super) async fn drop_tail_if_removed(&self, raft: &Raft) {
+        let applied = self.applied_index.load(Ordering::Acquire);
+        // One that is being added is outside as well, but is spoken to.
+        let is_left_alone = self
+            .ear
+            .heard()
+            .is_none_or(|at| at.elapsed() > LEFT_ALONE_AFTER);
+        if !is_left_alone || applied >= self.log.last_index() {
+            return;
+        }
+        let Some(Believed { leader, term, .. }) = self.outside.leader(self.term()) else {
+            return;
+        };
+        if !self.newcomer.is_behind() {
+            // Takes its time: the next look decides anew.
+            return self.fall_behind("this member was removed").await;
+        }
+        // openraft cuts its log where a leader has another entry, and no leader ever had this one.
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(term, leader.0),
+            prev_log_id: Some(LogId::new(LeaderId::new(0, u64::MAX), applied)),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        if let Err(error) = raft.append_entries(request).await {
+            tracing::debug!(%error, "a group that ends keeps its log");
+        }
+    }
+
     /// Shows the leader to the nodes that are no members.
     pub(super) fn show_outside(&self) {
         let Some(term) = self.leading_term() else {

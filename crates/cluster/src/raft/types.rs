@@ -52,7 +52,7 @@ pub(crate) enum Chunks {
     /// Read from the machine when it is sent.
     Live(Arc<dyn SnapshotSource>),
     /// Arrived whole.
-    Received(Vec<Bytes>),
+    Received(super::arriving::Spool),
 }
 
 /// A machine that can be read.

@@ -93,7 +93,7 @@ struct Files {
     /// Room that the journal does without for a moment.
     lent_bytes: u64,
     starved: bool,
-    /// Files that were allowed beyond the cap since the journal was last within it.
+    /// Files that were allowed beyond the cap since one was released; not 0 while the journal is beyond it.
     overdrafts: u32,
     /// The last of them is not taken yet.
     may_overdraw: bool,
@@ -308,11 +308,20 @@ impl Pool {
         true
     }
 
-    /// Answers whether the journal was beyond its cap and is no more.
+    /// The next file is given whether there is room or not.
+    pub(crate) fn overdraw_once(&self) {
+        self.files.lock().may_overdraw = true;
+        self.room.notify_all();
+    }
+
+    /// A file was released. Answers whether the journal was beyond its cap and is no more.
     pub(crate) fn end_overdraft(&self) -> bool {
         let mut files = self.files.lock();
         let is_within = files.used_bytes <= self.bytes_max || files.sealed.is_empty();
-        is_within && std::mem::take(&mut files.overdrafts) > 0
+        let was_beyond = files.overdrafts > 0;
+        // Things move again: patience begins anew.
+        files.overdrafts = u32::from(was_beyond && !is_within);
+        was_beyond && is_within
     }
 
     /// Whether the journal waits for a file, or the disk is nearly full.
