@@ -1,5 +1,7 @@
 //! A member that was away has what the others have, before it is asked to lead.
 
+use std::time::Duration;
+
 use integration_tests::{Properties, Publication, QueueSpec, expect_soon};
 
 use crate::trio::{NODES, Trio};
@@ -109,4 +111,24 @@ fn a_policy_that_was_lifted_stays_so_under_the_next_leader_and_after_a_restart()
     trio.restart(&[1, 2, 3]);
     trio.expect_led(std::iter::once("replicated".to_owned()));
     add_ten(&trio, 30);
+}
+
+/// The queue's declaration is applied again before that of its dead letters' queue.
+#[test]
+fn what_expired_while_its_node_was_away_finds_its_dead_letter_queue() {
+    const LIVES: Duration = Duration::from_millis(500);
+    let mut trio = Trio::start();
+    let channel = trio.channel(1);
+    let brief = QueueSpec::durable("brief")
+        .argument("x-message-ttl", LIVES.as_millis() as i32)
+        .argument("x-dead-letter-exchange", "")
+        .argument("x-dead-letter-routing-key", "dead");
+    channel.declare(&brief);
+    channel.declare(&QueueSpec::durable("dead"));
+    let message = Publication::to_queue("brief", "m").with(Properties::persistent());
+    assert!(channel.publish_confirmed(&message));
+    trio.kill(1);
+    std::thread::sleep(LIVES);
+    trio.restart(&[1]);
+    assert_eq!(trio.channel(1).get_soon("dead").text(), "m");
 }

@@ -68,6 +68,11 @@ impl Broker {
         // What does not outlive a restart goes by a logged change, so that later changes meet the
         // same state when they are replayed.
         broker.drop_transient().await;
+        let node = &broker.node;
+        if let Some(replication) = &node.replication {
+            replication.has_started();
+        }
+        node.warming.start(node).map_err(OpenError::Thread)?;
         tokio::spawn(timers::run(
             broker.node.timers.clone(),
             broker.node.me.clone(),
@@ -159,7 +164,6 @@ impl Broker {
         node.groups.open(stagings.collect());
         let owner = StoreOwner::new(node.me.clone(), commits.clone());
         node.storage.attach(Arc::new(owner))?;
-        node.warming.start(&node).map_err(OpenError::Thread)?;
         Ok(Self { node, commits })
     }
 

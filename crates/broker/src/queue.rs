@@ -630,13 +630,21 @@ impl Queue {
 
     /// Arguments or policies say something else.
     pub(crate) fn reconfigure(self: &Arc<Self>, node: &Node, settings: &QueueSettings) {
-        let mut after = After::default();
         self.gate.reconfigure(node, self, settings);
         // A follower as well: it stamps messages by them, and may come to lead.
         self.set_rules(settings);
+        self.enforce_rules(node);
+        self.let_in(node);
+    }
+
+    /// What its settings have no room for leaves, and deadlines begin to count. A node that starts does so afterwards.
+    fn enforce_rules(self: &Arc<Self>, node: &Node) {
+        if node.is_starting() {
+            return;
+        }
+        let mut after = After::default();
         self.act(node, &mut after, QueueMachine::enforce_rules);
         node.carry_out(self, after);
-        self.let_in(node);
     }
 
     /// Messages that come from here on are taken in under these settings.

@@ -117,6 +117,8 @@ pub(crate) struct Replication {
     early: Mutex<Early>,
     /// The groups are being shut down: nobody waits for them any more.
     is_ending: AtomicBool,
+    /// See `Node::is_starting`.
+    is_starting: AtomicBool,
     metadata: OnceLock<Arc<RaftGroup<MetadataMachine>>>,
     groups: OnceLock<Vec<Arc<RaftGroup<QueueGroup>>>>,
     pub(crate) attachments: DashMap<ConsumerId, Attachment>,
@@ -173,6 +175,7 @@ impl Replication {
             unclaimed: Mutex::default(),
             early: Mutex::default(),
             is_ending: AtomicBool::new(false),
+            is_starting: AtomicBool::new(true),
             metadata: OnceLock::new(),
             groups: OnceLock::new(),
             attachments: DashMap::new(),
@@ -492,6 +495,11 @@ impl Replication {
         publish(batches);
     }
 
+    /// A change that this node has asked for since its start is applied, and so are all before it.
+    pub(crate) fn has_started(&self) {
+        self.is_starting.store(false, Ordering::Release);
+    }
+
     /// Ends the groups on this node.
     pub(crate) async fn shutdown(&self) {
         self.is_ending.store(true, Ordering::Release);
@@ -588,6 +596,14 @@ impl Node {
             (_, Lane::Away(_)) => false,
             _ => true,
         }
+    }
+
+    /// Whether the log of the metadata is still being applied again. What they say meanwhile is of the past: a dead letter
+    /// would not find a binding that was made long ago. So nothing is decided by them. Never so without other nodes.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.replication
+            .as_ref()
+            .is_some_and(|own| own.is_starting.load(Ordering::Acquire))
     }
 
     /// Whether queues of this lane are kept by the log of a replica group.

@@ -41,7 +41,7 @@ impl Queue {
         budget: &mut DispatchBudget,
         after: &mut After,
     ) -> DispatchEnd {
-        if node.calls_roll(self.lane) {
+        if node.calls_roll(self.lane) || node.is_starting() {
             return DispatchEnd::NoCredit;
         }
         let (machine, effects) = (&mut state.machine, &mut state.effects);

@@ -69,6 +69,10 @@ impl Queue {
     /// Takes in what is on disk, and the deadlines of what was restored begin to count.
     pub(crate) fn warm_up(self: &Arc<Self>, node: &Node) {
         drop(self.state.lock());
+        if node.replication.is_some() {
+            // They may have changed while the node was away.
+            return self.enforce_rules(node);
+        }
         let mut after = After::default();
         self.act(node, &mut after, |_, _, _| {});
         node.carry_out(self, after);
@@ -80,14 +84,10 @@ impl Queue {
         if !node.leads(self.lane) {
             return;
         }
-        let mut after = After::default();
         self.state.lock().return_handed_out();
-        self.act(node, &mut after, |machine, now, effects| {
-            // Nobody has told this node when it was used last.
-            machine.touch(now);
-            machine.enforce_rules(now, effects);
-        });
-        node.carry_out(self, after);
+        // Nobody has told this node when it was used last.
+        self.touch();
+        self.enforce_rules(node);
     }
 
     /// A delivery is about to leave. One that needs no ack ends with that.

@@ -10,8 +10,9 @@ use std::time::Duration;
 use std::{io, iter};
 
 use broker_core::Timestamp;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{MetadataEvent, QueueId};
 use broker_core::queue::{Entry, EntryId, QueueMachine};
+use broker_core::refusal::Tenant;
 use bytes::Bytes;
 use storage::{Item, Location, StorageError, StreamId, Tier};
 
@@ -39,6 +40,7 @@ pub(super) fn install_metadata(
     node.storage
         .checkpoints()
         .put(&[(METADATA_STORE, index, blob)])?;
+    let tenants_before = tenants(node);
     node.metadata.restore(blob)?;
     node.metadata.ask_again();
     node.firehose.adjust(&node.metadata.read());
@@ -52,20 +54,49 @@ pub(super) fn install_metadata(
             node.remove_queue(queue.id);
         }
     }
+    // Of queues whose declaration was not applied again since the start.
+    for store in node.storage.segments().stores() {
+        if store.0 < next.0 && !left.contains(&QueueId(store.0)) {
+            node.storage.drop_store(store);
+        }
+    }
+    tell_tenants(node, tenants_before);
     Ok(())
+}
+
+fn tenants(node: &Node) -> HashSet<Tenant> {
+    let metadata = node.metadata.read();
+    let users = metadata.users().map(|(name, _)| Tenant::User(name.clone()));
+    let vhosts = metadata
+        .vhosts()
+        .map(|vhost| Tenant::Vhost(vhost.name().clone()));
+    users.chain(vhosts).collect()
+}
+
+/// Those that were deleted lose their connections; the others may have other limits.
+fn tell_tenants(node: &Node, before: HashSet<Tenant>) {
+    let now = tenants(node);
+    now.iter()
+        .for_each(|tenant| node.in_hand_limits_changed(tenant));
+    let gone = before.into_iter().filter(|tenant| !now.contains(tenant));
+    let events = gone.map(|tenant| match tenant {
+        Tenant::User(user) => MetadataEvent::UserDeleted { user },
+        Tenant::Vhost(vhost) => MetadataEvent::VhostDeleted { vhost },
+    });
+    node.on_events(&Vec::from_iter(events));
 }
 
 /// Makes the queues that the metadata have and the node has not; answers all that there should be.
 fn declare_missing(node: &Arc<Node>) -> HashSet<QueueId> {
     let records: Vec<_> = node.metadata.read().queues().cloned().collect();
     let delaying = delayed::exchanges(&node.metadata.read());
-    let mut missing = Vec::new();
-    for record in &records {
-        match node.queue(record.id) {
-            Some(queue) => queue.reconfigure(node, &record.settings),
-            None => missing.push(node.new_queue(record)),
-        }
-    }
+    let (known, missing): (Vec<_>, Vec<_>) = records
+        .iter()
+        .partition(|record| node.queue(record.id).is_some());
+    let mut missing: Vec<Queue> = missing
+        .iter()
+        .map(|record| node.new_queue(record))
+        .collect();
     for exchange in &delaying {
         if exchange.delay_store.and_then(|id| node.queue(id)).is_none() {
             missing.extend(delayed::store(node, exchange));
@@ -73,8 +104,16 @@ fn declare_missing(node: &Arc<Node>) -> HashSet<QueueId> {
     }
     // Once one is there, those before it that are not count as deleted, and their messages are dropped.
     missing.sort_unstable_by_key(|queue| queue.id);
-    for queue in missing {
-        node.declared(queue).awake(node);
+    let declared: Vec<_> = missing
+        .into_iter()
+        .map(|queue| node.declared(queue))
+        .collect();
+    // Not before all are there that dead letters may go to.
+    declared.iter().for_each(|queue| queue.awake(node));
+    for record in known {
+        if let Some(queue) = node.queue(record.id) {
+            queue.reconfigure(node, &record.settings);
+        }
     }
     let queues = records.iter().map(|record| record.id);
     queues

@@ -139,6 +139,10 @@ pub(super) async fn tend(node: Weak<Node>) {
 
 /// Says in the metadata that all other nodes are forgotten: what they know is of another history.
 pub(super) async fn forget_others(node: Weak<Node>) {
+    // Who has joined lately is known once the log is applied again.
+    while node.upgrade().is_some_and(|node| node.is_starting()) {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
     let others = node.upgrade().map(|node| node.other_nodes());
     for other in others.unwrap_or_default() {
         let change = MetadataChange::ForgetNode {
@@ -284,6 +288,9 @@ impl Replication {
         let known = self.nodes.address(self.me());
         if waiting || known.as_deref() != self.configured_address(self.me()) {
             self.introduce();
+        }
+        if node.is_starting() {
+            return;
         }
         let nodes = self.nodes.numbers();
         if status.leader == Some(self.me()) {

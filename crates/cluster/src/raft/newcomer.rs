@@ -77,6 +77,22 @@ fn are_all_members(answers: &[Recalled], asker: NodeId) -> bool {
     !answers.is_empty() && answers.iter().all(agrees)
 }
 
+/// Whether somebody has followed a leader of whom a log that ends there knows nothing, not even as a member. Then the group
+/// lives on elsewhere, and these members have only dropped the entries that removed them (`outside`).
+fn has_moved_on(
+    mut votes: impl Iterator<Item = Vote>,
+    last: Option<LogId>,
+    members: &BTreeSet<u64>,
+) -> bool {
+    let known_term = last.map_or(0, |last| last.leader_id.term);
+    !members.is_empty()
+        && votes.any(|vote| {
+            vote.committed
+                && vote.leader_id.term > known_term
+                && !members.contains(&vote.leader_id.node_id)
+        })
+}
+
 /// What the answer of a member says besides.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Company {
@@ -270,8 +286,12 @@ impl<M: SnapshotMachine> Shared<M> {
         if !self.newcomer.is_behind() {
             return false;
         }
-        let memories = self.recall_all().await;
-        memories.is_some_and(|memories| memories.iter().all(|memory| memory.last <= last))
+        let Some(memories) = self.recall_all().await else {
+            return false;
+        };
+        let votes = memories.iter().filter_map(|memory| memory.vote);
+        memories.iter().all(|memory| memory.last <= last)
+            && !has_moved_on(votes.chain(self.log.vote()), last, &self.members())
     }
 
     /// Whether this member may take in what the leader with this vote sends, and say so: it counts.
@@ -314,8 +334,6 @@ impl<M: SnapshotMachine> Shared<M> {
             // It has not even the first entry, and perhaps nobody leads who could send it.
             others.clone_from(&self.newcomer.told_members);
         }
-        // Its own log may name only members that were removed like itself.
-        others.extend(self.outside.last_members().into_iter().map(NodeId));
         others.remove(&here);
         let answers = self.recall(others.iter().copied(), &[]).await;
         let all = !others.is_empty() && answers.len() == others.len();
@@ -370,6 +388,16 @@ mod tests {
 
     use super::super::types::LeaderId;
     use super::*;
+
+    #[test]
+    fn members_that_were_all_replaced_do_not_begin_a_second_history() {
+        let last = Some(LogId::new(super::super::types::LeaderId::new(3, 1), 10));
+        let moved_on = |vote| has_moved_on([vote].into_iter(), last, &[1, 2, 3].into());
+        assert!(moved_on(Vote::new_committed(4, 5)));
+        assert!(!moved_on(Vote::new_committed(4, 2)), "a member has led");
+        assert!(!moved_on(Vote::new_committed(3, 5)), "it has left since");
+        assert!(!moved_on(Vote::new(4, 5)), "it has only asked");
+    }
 
     fn word_of_leader(term: u64, committed_in_term: u64) -> AppendEntriesRequest<TypeConfig> {
         let committed = LogId::new(LeaderId::new(committed_in_term, 2), 7);
