@@ -126,6 +126,7 @@ storage:
   journal_file_size: 64MiB
   # The journal's files together stay under this size; at least two of journal_file_size.
   # More room lets more messages come and go without being copied, at the price of a longer start.
+  # In a cluster it is exceeded while the oldest file waits for a majority; the log says so.
   journal_cap: 256MiB
   # Size of the files for messages that outlive the journal, 64KiB to 1GiB. Space comes back by
   # whole segments, so smaller ones free it sooner and larger ones read faster.

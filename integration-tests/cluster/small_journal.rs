@@ -166,6 +166,33 @@ fn a_member_that_was_removed_while_it_was_away_serves_other_queues_and_can_come_
 }
 
 #[test]
+fn a_member_is_removed_under_load_and_added_again_by_the_same_leader() {
+    let trio = Trio::of_nodes(NODES, &SMALL);
+    let mut left = Line::declare(&trio, 1, &QueueSpec::quorum("left"));
+    let mut other = Line::declare(&trio, 1, &QueueSpec::quorum("other"));
+    trio.expect_voters(["left", "other"].map(String::from).into_iter());
+    let leader = trio.leader("left", 1);
+    let follower = leader % NODES + 1;
+    let (http, member) = (trio.http(leader), json!({"node": name_of(follower)}));
+    let replicas = "/api/queues/quorum/%2F/left/replicas";
+    std::thread::scope(|scope| {
+        let removing = scope.spawn(|| {
+            http.ok("DELETE", &format!("{replicas}/delete"), Some(&member));
+            expect_soon("members", &2, || members(&http, "left").len());
+        });
+        while !removing.is_finished() {
+            left.fill(&trio, leader, 100);
+        }
+    });
+    for _ in 0..3 {
+        other.fill(&trio, follower, JOURNAL_OF_MESSAGES);
+    }
+    http.ok("POST", &format!("{replicas}/add"), Some(&member));
+    trio.expect_voters(std::iter::once(left.name.clone()));
+    left.expect_whole(&trio);
+}
+
+#[test]
 fn members_are_killed_at_random_while_backlogs_grow_and_shrink() {
     let seed = std::env::var("SLUICEMQ_TEST_SEED").ok();
     let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("A number."));

@@ -351,6 +351,12 @@ impl StateMachine for QueueGroup {
             .is_some_and(|node| node.is_catching_up() || node.is_cut_off())
     }
 
+    fn fail(&self, why: &str) {
+        if let Some(node) = self.node() {
+            node.fail(why);
+        }
+    }
+
     fn lead(&self) {
         let Some(node) = self.node.upgrade() else {
             return;

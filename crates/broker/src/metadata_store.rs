@@ -399,6 +399,12 @@ impl StateMachine for MetadataMachine {
         Bytes::new()
     }
 
+    fn fail(&self, why: &str) {
+        if let Some(node) = self.node() {
+            node.fail(why);
+        }
+    }
+
     fn abandon(&self, _payload: Bytes, waiting: Vec<Waiting>, why: Abandoned) {
         tracing::warn!(
             changes = waiting.len(),

@@ -74,6 +74,9 @@ pub trait StateMachine: Send + Sync + 'static {
     /// This node leads no more; what it did beyond the log is void.
     fn follow(&self) {}
 
+    /// The group has ended on this node by a fault. Only a new start brings it back.
+    fn fail(&self, _why: &str) {}
+
     /// Whether it lacks news from elsewhere that entries should be applied by. A follower waits a little for them.
     fn awaits_news(&self) -> bool {
         false

@@ -106,12 +106,14 @@ impl Background {
     /// Waits until all records of the file are applied; false if the thread is stopped before. In a cluster that may take
     /// as long as a majority is missing, so memory is looked after meanwhile.
     fn await_applied(&self, file: &SealedFile) -> Result<bool> {
-        let since = Instant::now();
+        let mut since = Instant::now();
         while !self.owner.applied(file.id, &file.last) {
             if self.stopping() {
                 return Ok(false);
             }
-            if self.owner.applies_by_writing() && self.pool.overdraw(since.elapsed()) {
+            if self.owner.applies_by_writing() && self.pool.is_overdraft_due(since.elapsed()) {
+                self.pool.overdraw();
+                since = Instant::now();
                 tracing::warn!(file = %file.id, "the journal goes beyond its cap, and publishers are held: its oldest file waits for other nodes");
                 self.owner.overdrawn(true);
             }

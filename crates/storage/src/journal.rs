@@ -176,9 +176,9 @@ impl<T: Send + 'static> Journal<T> {
         self.record_bytes_max
     }
 
-    /// For what must be written before there is an owner who could make room: the next file may go beyond the cap.
+    /// For what must be written before there is an owner who could make room: the journal may go beyond the cap.
     pub fn overdraw_once(&self) {
-        self.pool.overdraw_once();
+        self.pool.overdraw();
     }
 
     /// A look at the journal.

@@ -57,7 +57,7 @@ pub trait Owner: Send + Sync {
     fn applied(&self, file: FileId, last: &[(StreamId, u64)]) -> bool;
 
     /// Whether applying a record may need further ones to be written, as a vote does. Then a full journal whose oldest
-    /// file is not applied goes beyond its cap, ever more slowly, rather than wait for itself.
+    /// file is not applied goes beyond its cap, slowly, rather than wait for itself.
     fn applies_by_writing(&self) -> bool {
         false
     }

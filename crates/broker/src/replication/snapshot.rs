@@ -13,7 +13,7 @@ use broker_core::settings::QueueSettings;
 use bytes::Bytes;
 use cluster::{Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
-use storage::StorageError;
+use storage::{Run, StorageError, Tier};
 use thiserror::Error;
 
 use super::install::{install_group, install_metadata};
@@ -84,18 +84,8 @@ impl SnapshotMachine for MetadataMachine {
         chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), SnapshotError> {
         let node = self.node().ok_or(SnapshotError::Gone)?;
-        let installed = chunks
-            .next()
-            .ok_or(SnapshotError::Empty)
-            .and_then(|blob| install_metadata(&node, index, &blob?));
-        installed.inspect_err(|error| fail(&node, error))
-    }
-}
-
-/// A group ends when it cannot take a state in, and its entries would keep the journal full.
-fn fail(node: &Node, error: &SnapshotError) {
-    if !matches!(error, SnapshotError::Gone) {
-        node.fail(&error.to_string());
+        let blob = chunks.next().ok_or(SnapshotError::Empty)??;
+        install_metadata(&node, index, &blob)
     }
 }
 
@@ -116,9 +106,10 @@ impl SnapshotMachine for QueueGroup {
                 let slice = slice_of(&queue, from);
                 let Some((last, _)) = slice.last() else { break };
                 from = last.entry + 1;
+                let mut ahead = None;
                 for message in slice
                     .into_iter()
-                    .filter_map(|one| loaded(&node, &queue, one))
+                    .filter_map(|one| loaded(&node, &queue, one, &mut ahead))
                 {
                     if !out.add(message, chunk)? {
                         return Ok(0);
@@ -141,7 +132,7 @@ impl SnapshotMachine for QueueGroup {
         chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), SnapshotError> {
         let node = self.node().ok_or(SnapshotError::Gone)?;
-        install_group(&node, self.stream(), index, chunks).inspect_err(|error| fail(&node, error))
+        install_group(&node, self.stream(), index, chunks)
     }
 }
 
@@ -204,7 +195,12 @@ fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
 }
 
 /// The message with its bytes. One that has gone meanwhile is left out; so is what cannot be read, which was reported.
-fn loaded(node: &Node, queue: &Queue, (message, content): (Message, Content)) -> Option<Message> {
+fn loaded(
+    node: &Node,
+    queue: &Queue,
+    (message, content): (Message, Content),
+    ahead: &mut Option<Run>,
+) -> Option<Message> {
     // A compaction may have moved it since; under the lock it stays where it is.
     let again = || {
         queue.with_state(|state| {
@@ -212,7 +208,11 @@ fn loaded(node: &Node, queue: &Queue, (message, content): (Message, Content)) ->
             node.load(queue.store(), &entry.content)
         })
     };
-    let blob = node.load(queue.store(), &content).or_else(again)?.bytes();
+    let read = match &content {
+        Content::Stored(place) => node.read_ahead(queue.store(), Tier::Durable, place, ahead),
+        content => node.load(queue.store(), content),
+    };
+    let blob = read.or_else(again)?.bytes();
     Some(Message { blob, ..message })
 }
 

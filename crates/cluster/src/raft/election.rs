@@ -101,7 +101,7 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
         let Some(shared) = group.upgrade() else {
             return;
         };
-        shared.drop_tail_if_removed(&raft).await;
+        shared.end_tail_if_removed(&raft).await;
         look = shared.links.next_look(LOOK_EVERY);
         let (leads, voters) = {
             let metrics = metrics.borrow();

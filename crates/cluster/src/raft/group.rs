@@ -544,8 +544,19 @@ async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, raft: Raft) {
         drop(shared);
         let changed = tokio::time::timeout_at(next, metrics.changed()).await;
         if let Ok(Err(_)) = changed {
-            return;
+            break;
         }
+    }
+    if let Some(shared) = group.upgrade()
+        && !shared.closed.load(Ordering::Acquire)
+        && let Err(why) = raft.with_raft_state(|_| ()).await
+    {
+        let why = format!(
+            "the replica group of stream {} has ended: {why}",
+            shared.stream
+        );
+        tracing::error!("{why}");
+        shared.machine.fail(&why);
     }
 }
 

@@ -203,8 +203,11 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     fn on_leading(&self, from: NodeId, frame: &Frame) {
-        match postcard::from_bytes(&frame.body) {
-            Ok(shown) => self.outside.hear(from, shown),
+        match postcard::take_from_bytes(&frame.body) {
+            Ok((shown, rest)) => {
+                let committed = postcard::from_bytes(rest).unwrap_or_default();
+                self.outside.hear(from, shown, committed);
+            }
             Err(error) => garbled(from, &error),
         }
     }

@@ -31,6 +31,7 @@ pub(super) struct Shown {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Believed {
     pub(super) leader: NodeId,
+    committed: Option<LogId>,
     pub(super) term: u64,
     pub(super) members: BTreeSet<u64>,
 }
@@ -42,11 +43,13 @@ pub(super) struct Outside(Mutex<Option<Heard>>);
 struct Heard {
     leader: NodeId,
     shown: Shown,
+    /// As far as the leader has said; those of the release before do not.
+    committed: Option<LogId>,
     at: Instant,
 }
 
 impl Outside {
-    pub(super) fn hear(&self, leader: NodeId, shown: Shown) {
+    pub(super) fn hear(&self, leader: NodeId, shown: Shown, committed: Option<LogId>) {
         let mut heard = self.0.lock();
         // One that was outvoted may not know it yet.
         if heard
@@ -54,7 +57,12 @@ impl Outside {
             .is_none_or(|last| last.shown.term <= shown.term)
         {
             let at = Instant::now();
-            *heard = Some(Heard { leader, shown, at });
+            *heard = Some(Heard {
+                leader,
+                shown,
+                committed,
+                at,
+            });
         }
     }
 
@@ -67,6 +75,7 @@ impl Outside {
             .filter(|heard| heard.at.elapsed() < BELIEVED_FOR && heard.shown.term >= term);
         believed.map(|heard| Believed {
             leader: heard.leader,
+            committed: heard.committed,
             term: heard.shown.term,
             members: heard.shown.members.clone(),
         })
@@ -82,35 +91,42 @@ impl Outside {
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Nobody tells a member that was removed what has become of its last entries, and as long as they are not applied their
-    /// journal file cannot go. The others have all that counts: it drops them, and has no say until it has caught up again.
-    pub(super) async fn drop_tail_if_removed(&self, raft: &Raft) {
+    /// openraft tells a member that was removed no more what has become of its last entries, and as long as they are not
+    /// applied their journal file cannot go. It applies those that it is sure of. The rest it drops, for the others have all that
+    /// counts, and has no say until it has caught up again.
+    pub(super) async fn end_tail_if_removed(&self, raft: &Raft) {
         let applied = self.applied_index.load(Ordering::Acquire);
-        // One that is being added is outside as well, but is spoken to.
-        let is_left_alone = self
-            .ear
-            .heard()
-            .is_none_or(|at| at.elapsed() > LEFT_ALONE_AFTER);
-        if !is_left_alone || applied >= self.log.last_index() {
+        if applied >= self.log.last_index() {
             return;
         }
-        let Some(Believed { leader, term, .. }) = self.outside.leader(self.term()) else {
+        let Some(shown) = self.outside.leader(self.term()) else {
             return;
         };
+        let heartbeat = async |prev_log_id| {
+            let request = AppendEntriesRequest {
+                vote: Vote::new_committed(shown.term, shown.leader.0),
+                prev_log_id,
+                entries: Vec::new(),
+                leader_commit: shown.committed,
+            };
+            raft.append_entries(request).await.is_ok()
+        };
+        // One that is being added is outside as well, but is spoken to.
+        let is_left_alone = || {
+            self.ear
+                .heard()
+                .is_none_or(|at| at.elapsed() > LEFT_ALONE_AFTER)
+        };
+        // First: openraft counts on all that it has taken from this leader, and only what is committed is safe from the cut.
+        if shown.committed < self.log.last_log_id() || !heartbeat(None).await || !is_left_alone() {
+            return;
+        }
         if !self.newcomer.is_behind() {
             // Takes its time: the next look decides anew.
             return self.fall_behind("this member was removed").await;
         }
-        // openraft cuts its log where a leader has another entry, and no leader ever had this one.
-        let request = AppendEntriesRequest {
-            vote: Vote::new_committed(term, leader.0),
-            prev_log_id: Some(LogId::new(LeaderId::new(0, u64::MAX), applied)),
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        if let Err(error) = raft.append_entries(request).await {
-            tracing::debug!(%error, "a group that ends keeps its log");
-        }
+        // The log is cut where a leader has another entry, and no leader ever had this one.
+        heartbeat(Some(LogId::new(LeaderId::new(0, u64::MAX), applied))).await;
     }
 
     /// Shows the leader to the nodes that are no members.
@@ -128,7 +144,11 @@ impl<M: SnapshotMachine> Shared<M> {
         if outside.is_empty() {
             return;
         }
-        if let Ok(body) = postcard::to_stdvec(&Shown { term, members }) {
+        let committed = self
+            .raft()
+            .and_then(|raft| raft.data_metrics().borrow().last_applied);
+        let committed = committed.filter(|last| last.leader_id.term == term);
+        if let Ok(body) = postcard::to_stdvec(&(Shown { term, members }, committed)) {
             for node in outside {
                 // One that is away is shown the next one.
                 let _ = self.links.send(node, Kind::Leading, self.stream, 0, &body);
@@ -149,8 +169,8 @@ mod tests {
     #[test]
     fn the_leader_of_the_latest_term_is_believed() {
         let outside = Outside::default();
-        outside.hear(NodeId(1), shown(4));
-        outside.hear(NodeId(2), shown(3));
+        outside.hear(NodeId(1), shown(4), None);
+        outside.hear(NodeId(2), shown(3), None);
         let believed = outside.leader(4).expect("it was shown");
         assert_eq!((believed.leader, believed.members.len()), (NodeId(1), 3));
     }
@@ -158,7 +178,7 @@ mod tests {
     #[test]
     fn a_leader_of_a_term_that_is_over_is_not_believed() {
         let outside = Outside::default();
-        outside.hear(NodeId(1), shown(4));
+        outside.hear(NodeId(1), shown(4), None);
         assert_eq!(outside.leader(5), None);
         assert_eq!(outside.last_members().len(), 3);
     }

@@ -23,8 +23,11 @@ use crate::place::{FileId, StreamId};
 
 const IN_USE: &str = "journal";
 const FREE: &str = "free";
-/// Time before the first file beyond the cap. It doubles with each: a whole day comes to 19 of them.
+/// Room beyond the cap that is given at a time: the record that helps waits behind all that is under way.
+const OVERDRAFT_BYTES: u64 = 64 << 20;
+/// Time before the first of them. It doubles with each, to four seconds.
 const OVERDRAFT_AFTER: Duration = Duration::from_millis(250);
+const OVERDRAFT_DOUBLED_MAX: u32 = 4;
 
 /// A full file whose live items are not in segments yet.
 #[derive(Debug, Clone)]
@@ -93,10 +96,10 @@ struct Files {
     /// Room that the journal does without for a moment.
     lent_bytes: u64,
     starved: bool,
-    /// Files that were allowed beyond the cap since one was released; not 0 while the journal is beyond it.
+    /// How often room was given beyond the cap since one was released; not 0 while the journal is beyond it.
     overdrafts: u32,
-    /// The last of them is not taken yet.
-    may_overdraw: bool,
+    /// What stands for the cap meanwhile.
+    allowed_bytes: u64,
     /// No file is given out any more.
     stopped: bool,
     /// No free file is kept.
@@ -161,7 +164,7 @@ impl Pool {
                 lent_bytes: 0,
                 starved: false,
                 overdrafts: 0,
-                may_overdraw: false,
+                allowed_bytes: 0,
                 stopped: false,
                 frugal: false,
             }),
@@ -183,18 +186,17 @@ impl Pool {
             .max(record::FILE_HEADER_BYTES + record_bytes + record::RECORD_HEADER_BYTES);
         let mut files = self.files.lock();
         // A record larger than all files together goes when it is alone, so that it goes at all.
-        while files.taken_bytes() + capacity > self.bytes_max && files.used_bytes > 0 {
+        while files.taken_bytes() + capacity > self.bytes_max.max(files.allowed_bytes)
+            && files.used_bytes > 0
+        {
             if files.stopped {
                 return Ok(None);
-            }
-            if files.may_overdraw {
-                break;
             }
             files.starved = true;
             self.sealed_bell.ring();
             self.room.wait(&mut files);
         }
-        (files.starved, files.may_overdraw) = (false, false);
+        files.starved = false;
         let id = files.next;
         files.next = FileId(id.0 + 1);
         files.used_bytes += capacity;
@@ -295,22 +297,19 @@ impl Pool {
         }
     }
 
-    /// The oldest file has waited so long to be applied. If the journal waits for a file meanwhile, it may be given one
-    /// beyond the cap; answers whether it was.
-    pub(crate) fn overdraw(&self, waited: Duration) -> bool {
-        let mut files = self.files.lock();
-        if !files.starved || waited < OVERDRAFT_AFTER * 2u32.saturating_pow(files.overdrafts) {
-            return false;
-        }
-        files.overdrafts += 1;
-        files.may_overdraw = true;
-        self.room.notify_all();
-        true
+    /// Whether the journal waits for a file, and has waited long enough for its oldest one to be applied.
+    pub(crate) fn is_overdraft_due(&self, waited: Duration) -> bool {
+        let files = self.files.lock();
+        files.starved
+            && waited >= OVERDRAFT_AFTER * 2u32.pow(files.overdrafts.min(OVERDRAFT_DOUBLED_MAX))
     }
 
-    /// The next file is given whether there is room or not.
-    pub(crate) fn overdraw_once(&self) {
-        self.files.lock().may_overdraw = true;
+    /// Gives room, whether the cap has it or not.
+    pub(crate) fn overdraw(&self) {
+        let mut files = self.files.lock();
+        files.overdrafts += 1;
+        files.allowed_bytes =
+            files.allowed_bytes.max(files.taken_bytes()) + OVERDRAFT_BYTES.max(self.file_bytes);
         self.room.notify_all();
     }
 
@@ -318,6 +317,9 @@ impl Pool {
     pub(crate) fn end_overdraft(&self) -> bool {
         let mut files = self.files.lock();
         let is_within = files.used_bytes <= self.bytes_max || files.sealed.is_empty();
+        if is_within {
+            files.allowed_bytes = 0;
+        }
         let was_beyond = files.overdrafts > 0;
         // Things move again: patience begins anew.
         files.overdrafts = u32::from(was_beyond && !is_within);
@@ -339,6 +341,7 @@ impl Pool {
         // Not synced: if the old name comes back, its records are found covered by the checkpoints.
         let free = let_go(&*self.disk, &self.dir, sealed.id)?;
         files.used_bytes -= sealed.capacity;
+        files.allowed_bytes = files.allowed_bytes.saturating_sub(sealed.capacity);
         if let Some(free) = free {
             self.keep_or_remove(&mut files, free)?;
         }
