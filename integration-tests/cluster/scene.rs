@@ -127,6 +127,8 @@ impl Scene {
             expect_soon(&format!("messages left as node {node} sees it"), &0, left);
         }
         trio.expect_equal_members((0..LINES).map(line));
+        let words = trio.last_words();
+        assert!(!words.contains("a task broke off"), "{words}");
         let confirmed = events
             .iter()
             .filter(|event| event.what == crate::history::What::Confirmed);

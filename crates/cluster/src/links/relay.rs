@@ -69,7 +69,10 @@ pub(super) async fn find_way(
                 Ok(stream) => Ok(Way::Straight(stream)),
                 Err(why) => around.await.ok_or(why),
             },
-            Some(way) = &mut around => Ok(way),
+            way = &mut around => match way {
+                Some(way) => Ok(way),
+                None => straight.await.map(Way::Straight),
+            },
         };
     };
     around.await.ok_or(why)

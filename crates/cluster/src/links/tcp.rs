@@ -672,6 +672,16 @@ mod tests {
         })
     }
 
+    #[tokio::test]
+    async fn a_node_that_keeps_silent_and_has_no_relay_is_dialled_again() -> io::Result<()> {
+        let (here, silent) = (node(1).await?, TcpListener::bind("127.0.0.1:0").await?);
+        here.transport
+            .reach(NodeId(2), &silent.local_addr()?.to_string());
+        let _first = silent.accept().await?;
+        time::timeout(4 * HANDSHAKE_TIME_MAX, silent.accept()).await??;
+        Ok(())
+    }
+
     /// A broker that passes on all it hears.
     struct Hearing(mpsc::UnboundedSender<Bytes>);
 
