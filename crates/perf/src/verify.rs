@@ -27,6 +27,11 @@ pub(crate) trait Witness: Send + Sync {
 
     /// The broker has handled the acks of these.
     fn settled(&self, _kept: &[Sighting]) {}
+
+    /// Whether the message was published on the same channel as the later one with this sequence: no other order is promised.
+    fn shares_channel(&self, _earlier: &Sighting, _later: u64) -> bool {
+        true
+    }
 }
 
 /// One delivery of a message of this run.
@@ -219,14 +224,14 @@ pub(crate) struct OrderCheck {
 
 impl OrderCheck {
     /// Notes a delivery that is not marked as redelivered.
-    pub(crate) fn note(&mut self, sighting: &Sighting) {
+    pub(crate) fn note(&mut self, sighting: &Sighting, witness: &dyn Witness) {
         let key = (sighting.queue, sighting.producer);
         let Some(highest) = self.highest.get_mut(&key) else {
             self.highest.insert(key, sighting.sequence);
             return;
         };
         if sighting.sequence < *highest {
-            self.reordered += 1;
+            self.reordered += u64::from(witness.shares_channel(sighting, *highest));
         } else {
             *highest = sighting.sequence;
         }

@@ -309,7 +309,7 @@ impl Consumer {
                     sequence: stamp.identity.sequence,
                 };
                 if !delivery.redelivered {
-                    self.order.note(&sighting);
+                    self.order.note(&sighting, &*self.plan.witness);
                 }
                 delivery.sighting = Some(sighting);
             }

@@ -139,6 +139,7 @@ pub(super) async fn produce(
         match prepared.await {
             Err(fault) => pause_after(&stage, &fault, &mut over).await,
             Ok(connection) => {
+                stage.oracle.channel_begins(producer, next_sequence);
                 let publisher = Publisher::new(plan(connection.frame_bytes_max));
                 let role = Role::Publisher(Box::new(publisher));
                 let outcome = live(&stage, connection, role, life, &mut over).await;

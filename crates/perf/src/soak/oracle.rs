@@ -26,6 +26,8 @@ const EXAMPLES_MAX: usize = 8;
 /// One producer's messages.
 #[derive(Debug, Default)]
 struct Account {
+    /// The first sequence of each of its channels.
+    channels: std::collections::BTreeSet<u64>,
     /// What is known of each message, by sequence.
     known: Vec<u8>,
     /// Sequences below this were published.
@@ -125,6 +127,13 @@ impl Oracle {
         judgement
     }
 
+    /// What the producer left unread in a dropped connection may still come behind this sequence.
+    pub(crate) fn channel_begins(&self, producer: u16, sequence: u64) {
+        if let Some(mut account) = self.account(producer) {
+            account.channels.insert(sequence);
+        }
+    }
+
     fn count(&self, wanted: impl Fn(u8) -> bool) -> u64 {
         let of_account = |account: &Mutex<Account>| {
             let account = lock(account);
@@ -167,6 +176,16 @@ impl Witness for Oracle {
             self.check_again(sighting, before);
         }
         first
+    }
+
+    fn shares_channel(&self, earlier: &Sighting, later: u64) -> bool {
+        let account = self.account(earlier.producer);
+        account.is_none_or(|own| {
+            own.channels
+                .range(earlier.sequence + 1..=later)
+                .next()
+                .is_none()
+        })
     }
 
     fn wants_certainty(&self) -> bool {
@@ -235,6 +254,16 @@ mod tests {
             producer: 0,
             redelivered,
             sequence,
+        }
+    }
+
+    #[test]
+    fn order_is_asked_of_one_channel_and_not_from_one_to_the_next() {
+        let (oracle, mut order) = (Oracle::new(2), crate::verify::OrderCheck::default());
+        oracle.channel_begins(sighting(0, false).producer, 5);
+        for (sequence, reordered) in [(6, 0), (4, 0), (5, 1)] {
+            order.note(&sighting(sequence, false), &oracle);
+            assert_eq!(order.reordered(), reordered);
         }
     }
 

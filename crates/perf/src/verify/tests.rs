@@ -122,7 +122,7 @@ fn a_planted_reordering_is_found_for_each_message_that_fell_back() {
     let reordered = |sequences: &[u64]| {
         let mut order = OrderCheck::default();
         for sequence in sequences {
-            order.note(&sighting(0, 0, *sequence));
+            order.note(&sighting(0, 0, *sequence), &Ledgers::new(&[]));
         }
         order.reordered()
     };
@@ -135,7 +135,7 @@ fn a_planted_reordering_is_found_for_each_message_that_fell_back() {
 fn order_is_a_matter_of_one_producer_and_one_queue() {
     let mut order = OrderCheck::default();
     for (queue, producer, sequence) in [(0, 0, 9), (0, 1, 1), (1, 0, 1), (0, 0, 10)] {
-        order.note(&sighting(queue, producer, sequence));
+        order.note(&sighting(queue, producer, sequence), &Ledgers::new(&[]));
     }
     assert_eq!(order.reordered(), 0);
 }
