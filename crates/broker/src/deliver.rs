@@ -70,6 +70,7 @@ pub(crate) fn deliver(
             message.properties = properties;
         }
     }
+    let is_traced = node.firehose.runs_in(&queue.vhost);
     let mut rest = &mut out[..];
     for run in deliveries.chunk_by(|a, b| a.holder == b.holder) {
         let out = rest.split_off_mut(..run.len()).unwrap_or_default();
@@ -77,7 +78,7 @@ pub(crate) fn deliver(
             continue;
         };
         // The node that a guest comes from tells of it.
-        if node.firehose.runs_in(&queue.vhost) && !holder.session.is_guest() {
+        if is_traced && !holder.session.is_guest() {
             copies.extend(out.iter().filter_map(|one| trace(node, holder, queue, one)));
         }
         if hand_over(queue, holder, run, out, &mut state.traffic) > OUTBOX_MARK {

@@ -398,12 +398,14 @@ impl Replication {
         let files = &node.files;
         let last_of = |stream| files.indexes(file, stream).map_or(0, |(_, last)| last);
         let metadata = self.metadata();
+        // The queues last: those of an entry are noted when it is applied.
         metadata.is_none_or(|group| group.has_applied(last_of(METADATA_STREAM)))
             && (1..)
                 .zip(self.groups())
                 .all(|(number, group)| group.has_applied(last_of(stream_of(number))))
-// Last: the queues of an entry are noted when it is applied.
-&& files.newest_queue(file).is_none_or(|queue| node.knows_of(queue))
+            && files
+                .newest_queue(file)
+                .is_none_or(|queue| node.knows_of(queue))
     }
 
     /// Writes a group's own state for a journal file that is being flushed.

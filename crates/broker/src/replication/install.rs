@@ -250,9 +250,9 @@ impl Successor<'_> {
         for (message, place) in messages.iter().zip(places) {
             self.machine
                 .restore(entry_of(queue, message, Content::Stored(place)));
-            if message.counted() != Counted::default() {
-                self.counted
-                    .push((EntryId(message.entry), message.counted()));
+            let counted = message.counted();
+            if counted != Counted::default() {
+                self.counted.push((EntryId(message.entry), counted));
             }
         }
         Ok(())
