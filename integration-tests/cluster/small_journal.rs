@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use integration_tests::request::queue_purge;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon, say};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -124,6 +125,25 @@ fn a_member_keeps_what_it_had_before_a_snapshot_through_a_restart() {
     line.expect_whole(&trio);
 }
 
+#[test]
+fn a_purge_that_no_majority_has_heard_of_leaves_no_trace_on_the_disk_of_its_leader() {
+    let mut trio = Trio::of_nodes(NODES, &SMALL);
+    let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
+    line.fill(&trio, 1, 2 * JOURNAL_OF_MESSAGES);
+    let leader = trio.leader("q", 1);
+    let (purging, followers) = (trio.channel(leader), crate::trio::others(leader));
+    followers.iter().for_each(|node| trio.kill(*node));
+    let answer = purging
+        .connection()
+        .try_call(1, &queue_purge("q"), Duration::from_secs(1));
+    assert!(answer.is_none(), "{answer:?}");
+    trio.kill(leader);
+    trio.restart(&followers);
+    line.fill(&trio, followers[0], 1);
+    trio.restart(&[leader]);
+    line.expect_whole(&trio);
+}
+
 /// No file can go before its entries are applied, which takes an election, whose votes take a file.
 #[test]
 fn nodes_that_start_with_full_journals_elect_a_leader() {
@@ -199,9 +219,7 @@ fn members_are_killed_at_random_while_backlogs_grow_and_shrink() {
     say(&format!("small journals: SLUICEMQ_TEST_SEED={seed}"));
     let mut dice = SmallRng::seed_from_u64(seed);
     let mut trio = Trio::of_nodes(NODES, &SMALL);
-    // No group begins without all of its members.
-    crate::declare_all(&trio.channel(1));
-    trio.expect_voters(crate::queues().into_iter());
+
     let mut lines = vec![Line::declare(&trio, 1, &paging("paging"))];
     for round in 0..3 * turns() {
         let away = dice.random_range(1..=NODES);

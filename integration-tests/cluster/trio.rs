@@ -304,6 +304,11 @@ impl Trio {
     }
 }
 
+/// The other two of three nodes.
+pub(crate) fn others(node: u64) -> [u64; 2] {
+    [node % NODES + 1, (node + 1) % NODES + 1]
+}
+
 /// The number in a name such as `rabbit-2@host`.
 fn number_of(name: &str) -> Option<u64> {
     name.strip_prefix("rabbit-")?

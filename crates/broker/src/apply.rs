@@ -69,7 +69,7 @@ struct Contents<'a> {
 }
 
 /// Messages that a batch says have ended, by their queues.
-fn ends(payload: &[u8]) -> Vec<(QueueId, Vec<EntryId>)> {
+pub(crate) fn ends(payload: &[u8]) -> Vec<(QueueId, Vec<EntryId>)> {
     let commands = Commands::of(payload).into_iter().flatten();
     let ends = commands.filter_map(|command| match command {
         Ok(Command::Forget { queue, entries }) => {
@@ -106,6 +106,12 @@ impl QueueGroup {
 
     pub(crate) fn stream(&self) -> StreamId {
         self.stream
+    }
+
+    fn committed(&self, node: &Node, origins: &[Origin]) {
+        if let Some(group) = group_of(self.stream) {
+            node.groups.committed(group, origins);
+        }
     }
 
     /// Takes in what the leader decided.
@@ -225,6 +231,7 @@ impl StateMachine for QueueGroup {
         let Some(node) = self.node.upgrade() else {
             return Bytes::new();
         };
+        self.committed(&node, &origins);
         if !entry.leading {
             let bytes = replication::message_bytes(&entry.payload);
             self.keep(&node, &entry);
@@ -311,12 +318,9 @@ impl StateMachine for QueueGroup {
         if why == Abandoned::LeadershipLost
             && let Some(group) = group_of(self.stream)
         {
-            // They ended all the same, and every member must know.
-            for (queue, entries) in ends(&payload) {
-                node.groups.forget_again(group, queue, &entries);
-            }
+            node.groups.forget_again(group, &payload, &origins);
         }
-        if origins.is_empty() {
+        if origin::messages(&origins) == 0 {
             return;
         }
         node.pressure.remove(replication::message_bytes(&payload));
@@ -336,6 +340,7 @@ impl StateMachine for QueueGroup {
             return;
         }
         node.pressure.remove(replication::message_bytes(&payload));
+        self.committed(&node, &origins);
         let refused = replication::refused_places(&answer);
         origin::tell(&node, &origins, |publish| {
             match refused.contains(&publish) {

@@ -21,6 +21,7 @@ use crate::node::Node;
 use crate::options::BrokerOptions;
 use crate::origin::Origin;
 use crate::outbox;
+use crate::queue::Lane;
 use crate::recovery;
 use crate::session::{Session, SessionOptions, SessionShared};
 use crate::timers;
@@ -149,19 +150,21 @@ impl Broker {
             .open(Staging::new(metadata, move |batch, why| {
                 refused(batch.contexts.len(), why);
             }));
-        let stagings = (0..=node.options.groups).map(|group| {
-            let replicated = node.replication.as_ref().and_then(|own| own.group(group));
+        let stagings = (0..=node.options.groups).map(|number| {
+            let replicated = node.replication.as_ref().and_then(|own| own.group(number));
             let group: Arc<dyn ReplicaGroup<Origin>> = match replicated {
                 Some(replicated) => replicated.clone(),
                 None => {
-                    let stream = stream_of(group);
+                    let stream = stream_of(number);
                     let machine = Arc::new(QueueGroup::new(node.me.clone(), stream));
                     SoloGroup::open(NODE, stream, machine, journal.clone(), &commits)
                 }
             };
-            crate::groups::staging_of(&node.me, group)
+            crate::groups::staging_of(&node.me, number, group)
         });
-        node.groups.open(stagings.collect());
+        node.groups.open(stagings.collect(), |group| {
+            node.replicates(Lane::Group(group))
+        });
         let owner = StoreOwner::new(node.me.clone(), commits.clone());
         node.storage.attach(Arc::new(owner))?;
         Ok(Self { node, commits })

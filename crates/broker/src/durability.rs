@@ -1,13 +1,14 @@
 //! The broker's side of storage: which items of a full journal file are still wanted, where they
 //! went, and the state of a queue in a few bytes.
 
+use std::collections::BTreeSet;
 use std::sync::Weak;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryView};
 use cluster::CommitShards;
 use std::sync::Arc;
-use storage::{FileId, LiveItem, Location, Owner, StoreId, StreamId, Tier};
+use storage::{Commitment, Ends, FileId, LiveItem, Location, Owner, StoreId, StreamId, Tier};
 
 use crate::apply::{entry_id, first_id_after};
 use crate::clock;
@@ -138,6 +139,34 @@ impl Owner for StoreOwner {
         self.node
             .upgrade()
             .is_some_and(|node| node.replication.is_some())
+    }
+
+    fn open_ends(&self, stores: &[StoreId]) -> Option<Ends> {
+        let Some(node) = self.node.upgrade() else {
+            return Some(Box::new(|| Commitment::Overdue));
+        };
+        node.replication.as_ref()?;
+        let mut groups = BTreeSet::new();
+        for queue in stores.iter().filter_map(|store| self.queue(*store)) {
+            if let Lane::Group(group) = queue.lane {
+                // Whoever has its lock may have released a place and not told the group yet.
+                queue.while_cold(|state| queue.tell_gone(&node, state));
+                groups.insert(group);
+            }
+        }
+        let open = groups
+            .into_iter()
+            .filter_map(|group| Some((group, node.groups.open_ends(group)?)));
+        let (lots, node) = (Vec::from_iter(open), self.node.clone());
+        Some(Box::new(move || {
+            let Some(node) = node.upgrade() else {
+                return Commitment::Overdue;
+            };
+            let each = lots
+                .iter()
+                .map(|(group, lot)| node.groups.commitment(*group, *lot));
+            each.max().unwrap_or(Commitment::Committed)
+        }))
     }
 
     fn overdrawn(&self, is_overdrawn: bool) {

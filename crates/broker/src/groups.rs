@@ -3,17 +3,23 @@
 //!
 //! What callers stage here is one command of a batch; `cluster` makes it an entry of the group's
 //! log. Ends of messages are gathered and ride along with the next publishes, or go by themselves
-//! once there are many or the ticker calls: nobody waits for them.
+//! once there are many or the ticker calls: no client waits for them.
+
+mod open_ends;
 
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
 
 use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use cluster::{BATCH_LARGE_BYTES, GroupStatus, ReplicaGroup, Staging};
+use cluster::{BATCH_LARGE_BYTES, GroupStatus, ReplicaGroup, Staged, Staging};
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use storage::Commitment;
 
+pub(crate) use self::open_ends::Lot;
+use self::open_ends::OpenEnds;
 use crate::holder::Holder;
 use crate::node::Node;
 use crate::origin::{self, Origin};
@@ -44,6 +50,8 @@ struct Group {
 #[derive(Default)]
 struct Settles {
     commands: Vec<Settle>,
+    /// Kept where other members have to agree.
+    open_ends: Option<OpenEnds>,
 }
 
 enum Settle {
@@ -64,6 +72,7 @@ enum Settle {
 
 impl Settles {
     fn forget(&mut self, queue: QueueId, gone: &[EntryId]) -> usize {
+        self.open_ends.iter_mut().for_each(OpenEnds::gather);
         let gone = gone.iter().map(|entry| entry.0);
         if let Some(Settle::Forget {
             queue: last,
@@ -79,6 +88,13 @@ impl Settles {
             entries: gone.collect(),
         });
         self.commands.len()
+    }
+
+    /// They are about to be put into this batch, whose fate is theirs.
+    fn depart(&mut self, staged: &mut Staged<'_, Origin>) {
+        if let Some(lot) = self.open_ends.as_mut().and_then(OpenEnds::depart) {
+            staged.commands(0, true, Some(Origin::Ends(lot)), |_| {});
+        }
     }
 
     /// Moves all of them to the end of a batch.
@@ -142,6 +158,7 @@ pub(crate) fn is_logged(group: u32, meta: &EntryMeta) -> bool {
 /// The staging of a group, whose refused publishes are told as rejected.
 pub(crate) fn staging_of(
     node: &Weak<Node>,
+    number: u32,
     group: Arc<dyn ReplicaGroup<Origin>>,
 ) -> Arc<Staging<Origin>> {
     let refusing = node.clone();
@@ -151,6 +168,8 @@ pub(crate) fn staging_of(
         if let Some(node) = refusing.upgrade() {
             let bytes = crate::replication::message_bytes(&batch.payload);
             node.pressure.remove(bytes);
+            node.groups
+                .forget_again(number, &batch.payload, &batch.contexts);
             origin::tell(&node, &batch.contexts, |_| Verdict::Rejected);
         }
     })
@@ -158,12 +177,19 @@ pub(crate) fn staging_of(
 
 impl Groups {
     /// Opens the doors, once, when the journal runs.
-    pub(crate) fn open(&self, stagings: Vec<Arc<Staging<Origin>>>) {
-        let groups = stagings
-            .into_iter()
-            .map(|staging| Group {
+    pub(crate) fn open(
+        &self,
+        stagings: Vec<Arc<Staging<Origin>>>,
+        is_replicated: impl Fn(u32) -> bool,
+    ) {
+        let groups = (0..)
+            .zip(stagings)
+            .map(|(number, staging)| Group {
                 staging,
-                settles: Mutex::default(),
+                settles: Mutex::new(Settles {
+                    commands: Vec::new(),
+                    open_ends: is_replicated(number).then(OpenEnds::default),
+                }),
             })
             .collect();
         let opened = self.groups.set(groups);
@@ -218,8 +244,11 @@ impl Groups {
     pub(crate) fn publish_run(&self, pressure: &Pressure, run: Publications, origin: Origin) {
         self.with(run.group, |group| {
             pressure.add(run.blob_bytes);
-            let settles = run.logged.then(|| group.settles.lock());
+            let mut settles = run.logged.then(|| group.settles.lock());
             let mut staged = group.staging.begin();
+            if let Some(settles) = &mut settles {
+                settles.depart(&mut staged);
+            }
             staged.commands(run.count as usize, run.logged, Some(origin), |batch| {
                 if batch.is_empty() && run.batch.len() >= BATCH_LARGE_BYTES {
                     *batch = run.batch;
@@ -244,10 +273,45 @@ impl Groups {
         });
     }
 
-    /// As `forget`, for what was in a batch that came to nothing. It goes with the next tick: whoever says so
-    /// may have locks.
-    pub(crate) fn forget_again(&self, group: u32, queue: QueueId, entries: &[EntryId]) {
-        self.with(group, |group| group.settles.lock().forget(queue, entries));
+    /// A batch came to nothing. Its messages ended all the same, and every member must know. That goes with the next
+    /// tick: whoever says so may have locks.
+    pub(crate) fn forget_again(&self, group: u32, payload: &[u8], origins: &[Origin]) {
+        self.with(group, |group| {
+            let mut settles = group.settles.lock();
+            let Some(open_ends) = &mut settles.open_ends else {
+                return;
+            };
+            origin::lots(origins).for_each(|lot| open_ends.come_back(lot));
+            for (queue, entries) in crate::apply::ends(payload) {
+                settles.forget(queue, &entries);
+            }
+        });
+    }
+
+    /// The batch with these origins is committed.
+    pub(crate) fn committed(&self, group: u32, origins: &[Origin]) {
+        for lot in origin::lots(origins) {
+            self.with_open_ends(group, |ends| ends.committed(lot));
+        }
+    }
+
+    /// The last lot of ends so far, unless all are committed. It is sent on its way.
+    pub(crate) fn open_ends(&self, group: u32) -> Option<Lot> {
+        let last = self.with_open_ends(group, |ends| ends.last())??;
+        self.with(group, Group::flush);
+        Some(last)
+    }
+
+    /// How far it is with this lot and all before it.
+    pub(crate) fn commitment(&self, group: u32, lot: Lot) -> Commitment {
+        self.with_open_ends(group, |ends| ends.commitment(lot, Instant::now()))
+            .unwrap_or(Commitment::Committed)
+    }
+
+    fn with_open_ends<T>(&self, group: u32, then: impl FnOnce(&mut OpenEnds) -> T) -> Option<T> {
+        self.with(group, |group| {
+            group.settles.lock().open_ends.as_mut().map(then)
+        })?
     }
 
     /// The entry went back to its queue, or died and stays; its counts have changed.
@@ -318,7 +382,9 @@ impl Group {
         let waited = !settles.commands.is_empty();
         if waited {
             let mut staged = self.staging.begin();
-            staged.commands(settles.commands.len(), true, None, |batch| {
+            settles.depart(&mut staged);
+            // Their lock ends with this, before the batch can be refused.
+            staged.commands(settles.commands.len(), true, None, move |batch| {
                 begin(batch);
                 settles.put(batch);
             });

@@ -332,7 +332,7 @@ impl Node {
         let lane = self.options.groups + record.home.0 as u32;
         self.groups.open_away(lane, || {
             let away = AwayLane::new(self.me.clone(), cluster::NodeId(record.home.0));
-            staging_of(&self.me, Arc::new(Arc::new(away)))
+            staging_of(&self.me, lane, Arc::new(Arc::new(away)))
         });
         Some(Lane::Away(lane))
     }

@@ -9,6 +9,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use cluster::NodeId;
 
+use crate::groups::Lot;
 use crate::holder::Holder;
 use crate::node::Node;
 use crate::observe::incidents::HeldBecause;
@@ -46,6 +47,8 @@ pub(crate) enum Origin {
         /// How often this node had ceased to lead the group by then.
         falls: u64,
     },
+    /// Ends of messages, which are no message themselves.
+    Ends(Lot),
     /// A dead letter that has left its source.
     Letter,
     /// Nobody waits.
@@ -73,6 +76,7 @@ impl Origin {
     fn messages(&self) -> usize {
         match self {
             Origin::Channel { count, .. } => *count as usize,
+            Origin::Ends(_) => 0,
             _ => 1,
         }
     }
@@ -95,6 +99,7 @@ impl Origin {
             Origin::DeadLetter(_)
             | Origin::Away { .. }
             | Origin::Mark { .. }
+            | Origin::Ends(_)
             | Origin::Letter
             | Origin::Nobody => {}
         }
@@ -170,6 +175,14 @@ pub(crate) fn messages(origins: &[Origin]) -> usize {
     origins.iter().map(Origin::messages).sum()
 }
 
+/// The lots of ends among them.
+pub(crate) fn lots(origins: &[Origin]) -> impl Iterator<Item = Lot> {
+    origins.iter().filter_map(|origin| match origin {
+        Origin::Ends(lot) => Some(*lot),
+        _ => None,
+    })
+}
+
 /// Tells each origin its verdict; confirms of one channel leave together, after the last of them.
 /// `verdict_of` is asked by the place of a message among all of them.
 pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -> Verdict) {
@@ -205,7 +218,7 @@ pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -
             Origin::Letter => {
                 node.letters.landed();
             }
-            Origin::Nobody => {}
+            Origin::Ends(_) | Origin::Nobody => {}
         }
         at += messages(run);
     }

@@ -45,6 +45,20 @@ pub struct LiveItem {
     pub bytes: Bytes,
 }
 
+/// How far it is with ends of items that their owner has decided and others must agree to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Commitment {
+    /// They hold, whatever becomes of this process.
+    Committed,
+    /// They are on their way.
+    Pending,
+    /// They take so long that other work should not wait behind them.
+    Overdue,
+}
+
+/// Says, whenever it is asked, how far it is with the ends that there were when it was made.
+pub type Ends = Box<dyn Fn() -> Commitment + Send>;
+
 /// The owner of all stores, asked by the background thread when a journal file is full.
 ///
 /// For each file, in this order: `applied` until true, `touched`, then per store `live_items` (once or twice)
@@ -60,6 +74,12 @@ pub trait Owner: Send + Sync {
     /// file is not applied goes beyond its cap, slowly, rather than wait for itself.
     fn applies_by_writing(&self) -> bool {
         false
+    }
+
+    /// All ends of items in these stores up to now, unless they are committed. Until they are, nothing on disk shows them:
+    /// no segment is removed, none is written that leaves such an item out, and no checkpoint.
+    fn open_ends(&self, _stores: &[StoreId]) -> Option<Ends> {
+        None
     }
 
     /// The journal is beyond its cap, or within it again. Meanwhile as little as possible should be appended.

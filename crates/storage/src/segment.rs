@@ -29,8 +29,8 @@ use parking_lot::{Mutex, RwLock};
 use self::account::{Account, Survey};
 pub(crate) use self::format::Entry;
 use self::format::Kind;
-use self::open_files::{Key, OpenFiles};
-pub(crate) use self::open_files::{name as file_name, parse_name};
+use self::open_files::OpenFiles;
+pub(crate) use self::open_files::{Key, name as file_name, parse_name};
 use self::reader::{Contents, SegmentFile};
 use self::recovered::Source;
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
@@ -291,22 +291,18 @@ impl SegmentStore {
         self.bell.ring();
     }
 
-    /// Removes the segments in which nothing lives. Those that were journal files go back to the journal, if
-    /// it has use for them.
-    pub(crate) fn remove_dead(
-        &self,
-        journal: Option<&Pool>,
-        is_urgent: &dyn Fn() -> bool,
-    ) -> Result<()> {
-        // Apart from the loop, which would keep the lock: whoever empties a segment needs it.
-        let dead = mem::take(&mut *self.dead.lock());
-        for key in dead {
-            self.remove_if_dead(key, journal, is_urgent)?;
-        }
-        Ok(())
+    /// The segments in which nothing lives since the last call. They count as waste no more.
+    pub(crate) fn condemn_dead(&self) -> Vec<Key> {
+        let mut dead = mem::take(&mut *self.dead.lock());
+        dead.retain(|(store, segment)| {
+            self.store(*store)
+                .is_some_and(|held| held.account.lock().condemn(*segment))
+        });
+        dead
     }
 
-    fn remove_if_dead(
+    /// Removes a condemned segment. One that was a journal file goes back to the journal, if that has use for it.
+    pub(crate) fn remove(
         &self,
         key: Key,
         journal: Option<&Pool>,
@@ -316,12 +312,12 @@ impl SegmentStore {
             return Ok(());
         };
         let mut writer = held.writer.lock();
-        let (is_dead, is_adopted) = {
+        let (is_condemned, is_adopted) = {
             let account = held.account.lock();
-            (account.is_dead(key.1), account.is_adopted(key.1))
+            (account.is_condemned(key.1), account.is_adopted(key.1))
         };
-        // The open segment may have got new items since it was buried.
-        if !is_dead {
+        // The open segment may have got new items since.
+        if !is_condemned {
             return Ok(());
         }
         writer.forget(key.1);
@@ -538,7 +534,7 @@ mod tests {
         segments.sync(&[store])?;
         segments.release(store, &places);
         let was_locked = Cell::new(None);
-        segments.remove_dead(None, &|| {
+        segments.remove(segments.condemn_dead()[0], None, &|| {
             was_locked.set(Some(
                 segments.dead.is_locked() || segments.stores.is_locked(),
             ));

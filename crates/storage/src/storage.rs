@@ -219,6 +219,7 @@ impl Storage {
             owner,
             bell: Arc::clone(&self.bell),
             stop: Arc::clone(&self.stop),
+            condemned: Default::default(),
         };
         let thread = background
             .start()

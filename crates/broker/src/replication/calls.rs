@@ -13,6 +13,7 @@ use broker_core::queue::{EntryId, QueueFault};
 use bytes::Bytes;
 use cluster::{CallNumbers, NodeId};
 use parking_lot::Mutex;
+use storage::Commitment;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,6 +30,9 @@ use crate::record::NewMessage;
 /// How soon a leader is looked for again: at first it has most likely not heard yet of a queue that is new.
 const SEARCH_AFTER_MIN: Duration = Duration::from_millis(1);
 const SEARCH_AFTER_MAX: Duration = Duration::from_millis(50);
+
+/// How often whoever waits for ends of messages looks whether they are committed.
+pub(super) const ENDS_LOOK: Duration = Duration::from_millis(1);
 
 /// Which node decides in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +77,12 @@ pub(crate) struct RemoteGot {
 pub(crate) enum CallError {
     Fault(QueueFault),
     Refused(Refusal),
+}
+
+fn leaderless(queue: &Queue) -> Refusal {
+    let Queue { name, vhost, .. } = queue;
+    let what = format!("no node that can be reached leads queue '{name}' in vhost '{vhost}'");
+    Refusal::NoMajority { what: what.into() }
 }
 
 impl Node {
@@ -194,13 +204,7 @@ impl Node {
                 }));
             }
             if Instant::now() >= end {
-                return Err(CallError::Refused(Refusal::NoMajority {
-                    what: format!(
-                        "no node that can be reached leads queue '{}' in vhost '{}'",
-                        queue.name, queue.vhost
-                    )
-                    .into(),
-                }));
+                return Err(CallError::Refused(leaderless(queue)));
             }
             sleep(pause).await;
             pause = (pause * 2).min(SEARCH_AFTER_MAX);
@@ -237,17 +241,35 @@ impl Node {
 
     /// Purges a queue, wherever it is led.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
-        if self.is_away(queue) {
+        loop {
             match self.ask_place(queue, Call::Purge).await {
                 Ok(Some(Answer::Purged { messages })) => return Ok(messages),
-                Ok(_) => {}
+                Ok(Some(_)) | Err(CallError::Fault(_)) => return Ok(0),
                 Err(CallError::Refused(refusal)) => return Err(refusal),
-                Err(CallError::Fault(_)) => return Ok(0),
+                Ok(None) => {}
+            }
+            let messages = long_work::in_place(queue.counts().messages(), || queue.purge(self));
+            // Else it may have stopped halfway, and the next leader does the rest.
+            if !self.is_away(queue) {
+                return self.commit_ends(queue).await.map(|()| messages);
             }
         }
-        Ok(long_work::in_place(queue.counts().messages(), || {
-            queue.purge(self)
-        }))
+    }
+
+    /// Returns when a majority knows of all that has left the queue so far.
+    async fn commit_ends(&self, queue: &Queue) -> Result<(), Refusal> {
+        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
+        if let Lane::Group(group) = queue.lane
+            && let Some(lot) = self.groups.open_ends(group)
+        {
+            while self.groups.commitment(group, lot) != Commitment::Committed {
+                if Instant::now() >= end {
+                    return Err(leaderless(queue));
+                }
+                sleep(ENDS_LOOK).await;
+            }
+        }
+        Ok(())
     }
 
     /// Takes a message from a queue that is led elsewhere. The outer `None` says that it is led

@@ -23,7 +23,7 @@ use super::calls::Place;
 use super::wire::{self, Answer, Call, Wire, WireConsumer, WireFault, WireMessage};
 use crate::clock;
 use crate::holder::Holder;
-use crate::long_work;
+
 use crate::node::Node;
 use crate::outbox::{OUTBOX_MARK, Outbox, Outgoing};
 use crate::queue::{After, Fetched, Queue};
@@ -236,17 +236,26 @@ impl Node {
         (self.place(&queue) == Place::Here).then_some(queue)
     }
 
-    /// All groups' heartbeats come over the same link: it must not wait for a long purge.
     fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
+        if let Call::Purge = call
+            && let Some(queue) = self.led(queue)
+        {
+            return self.purge_for(from, number, queue);
+        }
+        let answer = self.answer_call(from, queue, call);
+        self.say(from, &Wire::Answered { number, answer });
+    }
+
+    /// All groups' heartbeats come over the same link: it must wait neither for a long purge nor for its commit.
+    fn purge_for(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
         let Some(node) = self.me.upgrade() else {
             return;
         };
-        let messages = match call {
-            Call::Purge => self.led(queue).map_or(0, |queue| queue.counts().messages()),
-            _ => 0,
-        };
-        long_work::aside(self.runtime.as_ref(), messages, move || {
-            let answer = node.answer_call(from, queue, call);
+        tokio::spawn(async move {
+            let answer = match node.purge(&queue).await {
+                Ok(messages) => Answer::Purged { messages },
+                Err(_) => Answer::Fault(WireFault::NotHere),
+            };
             node.say(from, &Wire::Answered { number, answer });
         });
     }
@@ -264,11 +273,8 @@ impl Node {
                 Answer::Counts { ready, consumers }
             }
             Call::Copy => self.answer_copy(queue.id.0),
-            // Is of no queue.
-            Call::Tell(_) => Answer::Fault(WireFault::NotHere),
-            Call::Purge => Answer::Purged {
-                messages: queue.purge(self),
-            },
+            // These take their time, and are answered by others.
+            Call::Tell(_) | Call::Purge => Answer::Fault(WireFault::NotHere),
             // Asked again soon.
             Call::Get { .. } if self.calls_roll(queue.lane) => Answer::Fault(WireFault::NotHere),
             Call::Get { holder, no_ack } => self.guest_get(from, &queue, holder, no_ack),

@@ -13,13 +13,15 @@ use broker_core::settings::QueueSettings;
 use bytes::Bytes;
 use cluster::{Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
-use storage::{Run, StorageError, Tier};
+use storage::{Commitment, Run, StorageError, StreamId, Tier};
 use thiserror::Error;
 
+use super::calls::ENDS_LOOK;
 use super::install::{install_group, install_metadata};
 use crate::apply::QueueGroup;
 use crate::content::Content;
 use crate::delayed;
+use crate::durability::group_of;
 use crate::metadata_store::MetadataMachine;
 use crate::node::Node;
 use crate::queue::Queue;
@@ -118,6 +120,7 @@ impl SnapshotMachine for QueueGroup {
             }
         }
         out.flush(chunk)?;
+        await_ends(&node, self.stream());
         Ok(0)
     }
 
@@ -133,6 +136,18 @@ impl SnapshotMachine for QueueGroup {
     ) -> Result<(), SnapshotError> {
         let node = self.node().ok_or(SnapshotError::Gone)?;
         install_group(&node, self.stream(), index, chunks)
+    }
+}
+
+/// A snapshot leaves out what has ended here. Not waited for beyond their time: it may be the receiver that the majority
+/// lacks.
+fn await_ends(node: &Node, stream: StreamId) {
+    if let Some(group) = group_of(stream)
+        && let Some(lot) = node.groups.open_ends(group)
+    {
+        while node.groups.commitment(group, lot) == Commitment::Pending {
+            std::thread::sleep(ENDS_LOOK);
+        }
     }
 }
 

@@ -11,6 +11,7 @@ pub(super) struct Account {
     /// Sums over all segments, so that a release looks at one census only.
     live_frame_bytes: u64,
     file_bytes: u64,
+    condemned_bytes: u64,
     /// Whether the store waits to be compacted.
     pub(super) queued: bool,
 }
@@ -32,6 +33,8 @@ struct Census {
     surveyed: bool,
     /// Whether an item in it cannot be read, so that it cannot be moved.
     stuck: bool,
+    /// Whether it is dead and only waits to be removed.
+    is_condemned: bool,
     /// Whether it was a journal file.
     is_adopted: bool,
     live_items: u64,
@@ -52,6 +55,7 @@ impl Account {
         let census = Census {
             surveyed: true,
             stuck: false,
+            is_condemned: false,
             is_adopted: found.is_adopted,
             live_items: found.items,
             live_bytes: found.item_bytes,
@@ -71,10 +75,16 @@ impl Account {
         let Some(census) = census else { return };
         self.live_frame_bytes -= census.live_frame_bytes();
         self.file_bytes -= census.file_bytes;
+        if census.is_condemned {
+            self.condemned_bytes -= census.file_bytes;
+        }
     }
 
     pub(super) fn added(&mut self, segment: u32, item_bytes: u64, frame_bytes: u64) {
         let census = self.segments.entry(segment).or_default();
+        if std::mem::take(&mut census.is_condemned) {
+            self.condemned_bytes -= census.file_bytes;
+        }
         census.surveyed = true;
         census.live_items += 1;
         census.live_bytes += item_bytes;
@@ -130,13 +140,16 @@ impl Account {
 
     /// Whether the segments hold more than twice what lives and what is allowed beyond.
     pub(super) fn is_wasteful(&self, dead_bytes_allowed: u64) -> bool {
-        self.file_bytes > 2 * self.live_frame_bytes + dead_bytes_allowed
+        self.file_bytes - self.condemned_bytes > 2 * self.live_frame_bytes + dead_bytes_allowed
     }
 
     /// The segment with the least life in it, if less than half of it lives.
     pub(super) fn victim(&self) -> Option<u32> {
         let half_dead = self.segments.iter().filter(|(_, census)| {
-            census.surveyed && !census.stuck && 2 * census.live_frame_bytes() < census.file_bytes
+            census.surveyed
+                && !census.stuck
+                && !census.is_condemned
+                && 2 * census.live_frame_bytes() < census.file_bytes
         });
         let per_mille =
             |census: &Census| census.live_frame_bytes() * 1000 / census.file_bytes.max(1);
@@ -166,6 +179,22 @@ impl Account {
         self.segments
             .get(&segment)
             .is_some_and(|census| census.surveyed && census.live_items == 0)
+    }
+
+    /// Answers whether the segment is dead, and was not condemned before. A new item in it undoes this.
+    pub(super) fn condemn(&mut self, segment: u32) -> bool {
+        let is_due = self.is_dead(segment) && !self.is_condemned(segment);
+        if let Some(census) = self.segments.get_mut(&segment).filter(|_| is_due) {
+            census.is_condemned = true;
+            self.condemned_bytes += census.file_bytes;
+        }
+        is_due
+    }
+
+    pub(super) fn is_condemned(&self, segment: u32) -> bool {
+        self.segments
+            .get(&segment)
+            .is_some_and(|census| census.is_condemned)
     }
 
     pub(super) fn remove(&mut self, segment: u32) {

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use storage::{
-    FileId, FlushSink, Flushed, LiveItem, Location, Owner, Poisoned, Position, Recovery, Replayed,
-    ReplayedRecord, SegmentStore, StorageError, StoreId, StreamId, Tier,
+    Commitment, Ends, FileId, FlushSink, Flushed, LiveItem, Location, Owner, Poisoned, Position,
+    Recovery, Replayed, ReplayedRecord, SegmentStore, StorageError, StoreId, StreamId, Tier,
 };
 
 use super::disk::SimulatedDisk;
@@ -137,6 +138,14 @@ pub struct Shelf {
     state: Mutex<State>,
     segments: Arc<SegmentStore>,
     disk: Option<SimulatedDisk>,
+    pub ends: Arc<OpenEnds>,
+}
+
+/// Whether what was settled counts as not committed, and how often that was asked.
+#[derive(Debug, Default)]
+pub struct OpenEnds {
+    pub are_open: AtomicBool,
+    pub looks: AtomicU64,
 }
 
 /// Everything that lives, by store and id.
@@ -203,6 +212,7 @@ impl Shelf {
             state: Mutex::new(state),
             segments,
             disk: disk.cloned(),
+            ends: Arc::default(),
         };
         Ok((Arc::new(shelf), replayed, durable))
     }
@@ -373,6 +383,18 @@ impl Owner for Shelf {
     fn applied(&self, _: FileId, last: &[(StreamId, u64)]) -> bool {
         let state = self.state.lock();
         last.iter().all(|(_, index)| *index <= state.applied)
+    }
+
+    fn open_ends(&self, stores: &[StoreId]) -> Option<Ends> {
+        let ends = stores.first().map(|_| Arc::clone(&self.ends))?;
+        Some(Box::new(move || {
+            let looks = ends.looks.fetch_add(1, Ordering::SeqCst);
+            match ends.are_open.load(Ordering::SeqCst) {
+                true if looks < 2 => Commitment::Pending,
+                true => Commitment::Overdue,
+                false => Commitment::Committed,
+            }
+        }))
     }
 
     fn touched(&self, file: FileId) -> Vec<StoreId> {
