@@ -3,12 +3,13 @@
 
 use std::thread::sleep;
 
-use integration_tests::{Publication, QueueSpec};
+use integration_tests::request::queue_delete;
+use integration_tests::{Publication, QueueSpec, expect_soon};
 
 use crate::clients::{LINES, line};
 use crate::machines::Machines;
 use crate::scene::{FAULT, Scene, turns};
-use crate::trio::{NODES, Trio};
+use crate::trio::{NODES, Trio, others};
 
 /// The same on machines that have what the scenario needs.
 fn play_on(
@@ -72,7 +73,9 @@ fn nodes_stand_still_in_turn() {
 fn each_node_is_cut_off_from_the_others() {
     play(1, |scene, node| {
         scene.fault_alone(node, |trio| {
-            others(node).for_each(|other| trio.net().part(node, other));
+            others(node)
+                .into_iter()
+                .for_each(|other| trio.net().part(node, other));
             sleep(FAULT);
         });
     });
@@ -82,7 +85,9 @@ fn each_node_is_cut_off_from_the_others() {
 fn a_node_hears_nobody_and_is_heard() {
     play(1, |scene, node| {
         scene.fault_alone(node, |trio| {
-            others(node).for_each(|other| trio.net().cut(other, node));
+            others(node)
+                .into_iter()
+                .for_each(|other| trio.net().cut(other, node));
             sleep(FAULT);
         });
     });
@@ -92,7 +97,9 @@ fn a_node_hears_nobody_and_is_heard() {
 fn a_node_hears_everybody_and_is_not_heard() {
     play(1, |scene, node| {
         scene.fault_alone(node, |trio| {
-            others(node).for_each(|other| trio.net().cut(node, other));
+            others(node)
+                .into_iter()
+                .for_each(|other| trio.net().cut(node, other));
             sleep(FAULT);
         });
     });
@@ -186,10 +193,6 @@ fn the_disk_of_a_node_is_slow_for_a_while() {
     });
 }
 
-fn others(node: u64) -> impl Iterator<Item = u64> {
-    (1..=NODES).filter(move |other| *other != node)
-}
-
 /// In a network of their own, where a name can be given to them.
 #[test]
 fn nodes_behind_one_name_find_each_other() {
@@ -204,4 +207,49 @@ fn nodes_behind_one_name_find_each_other() {
     assert!(channel.publish_confirmed(&Publication::to_queue("q", "b")));
     trio.restart(&[3]);
     trio.channel(3).expect_ready("q", 2);
+}
+
+#[test]
+fn a_deletion_whose_answer_is_lost_does_not_take_the_next_queue_of_that_name() {
+    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+        return;
+    };
+    let (deleting, other) = (trio.channel(2), trio.channel(1));
+    other.declare(&QueueSpec::durable("other"));
+    deleting.declare(&QueueSpec::durable("q"));
+    others(2)
+        .into_iter()
+        .for_each(|node| trio.net().cut(node, 2));
+    deleting.send(&queue_delete("q"));
+    // Until the link is given up, and the deletion with it.
+    sleep(FAULT);
+    let has_arrived = trio.http(1).send("GET", "/api/queues/%2F/q", None).status == 404;
+    if has_arrived {
+        other.declare(&QueueSpec::durable("q"));
+    }
+    trio.net().heal();
+    deleting.wait_for(&["queue.delete-ok"]);
+    deleting.delete("other");
+    let is_there = || trio.http(1).send("GET", "/api/queues/%2F/q", None).status == 200;
+    expect_soon("the second queue", &has_arrived, is_there);
+}
+
+#[test]
+fn an_ack_that_is_lost_with_a_link_is_said_again_to_the_same_leader() {
+    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+        return;
+    };
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = trio.leader("q", 1);
+    let (watching, [follower, _]) = (trio.channel(leader), others(leader));
+    let channel = trio.channel(follower);
+    channel.put("q", "m");
+    let delivery = channel.get_soon("q");
+    others(follower)
+        .into_iter()
+        .for_each(|node| trio.net().part(node, follower));
+    channel.ack(&delivery);
+    watching.expect_ready("q", 1);
+    trio.net().heal();
+    watching.expect_ready("q", 0);
 }

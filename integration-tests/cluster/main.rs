@@ -23,6 +23,7 @@ mod roster;
 mod scene;
 mod small_journal;
 mod tenants;
+mod through_a_follower;
 mod trio;
 
 use std::collections::BTreeSet;
@@ -220,6 +221,13 @@ fn a_minority_confirms_nothing_says_why_and_goes_on_with_the_majority() {
     expect_soon("the message", &true, || {
         trio.channel(1).ready("cluster.0") >= confirmed as u64
     });
+}
+
+#[test]
+fn a_node_may_go_as_soon_as_all_are_ready_for_the_first_time() {
+    let mut trio = Trio::start();
+    trio.kill(1);
+    declare_all(&trio.channel(2));
 }
 
 #[test]

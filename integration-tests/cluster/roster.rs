@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use integration_tests::request::queue_declare;
-use integration_tests::{QueueSpec, expect_soon};
+use integration_tests::{Publication, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
-use crate::trio::Trio;
+use crate::trio::{NODES, Trio, others};
 use crate::{consume_all, declare_all, expect_all, publish_all, queues};
 
 /// Which nodes the cluster has, as this node knows it.
@@ -254,4 +254,98 @@ fn a_new_member_gets_its_vote_although_it_missed_the_removal_of_one_that_is_gone
     expect_soon("members", &BTreeSet::from([1, 3, 4]), || {
         voters(&trio, 1, "q")
     });
+}
+
+fn fill_all(trio: &Trio) -> BTreeSet<String> {
+    let publisher = trio.channel(1);
+    declare_all(&publisher);
+    publisher.confirm_select();
+    publish_all(&publisher, "m", 80).into_iter().collect()
+}
+
+#[test]
+fn nodes_that_come_together_begin_no_group_of_their_own() {
+    let mut trio = Trio::start();
+    fill_all(&trio);
+    trio.start_more_at_once(3);
+    for node in 1..=6 {
+        expect_voters_everywhere(&trio, node, &[1, 2, 3]);
+    }
+    let publisher = trio.channel(4);
+    publisher.confirm_select();
+    // A group of their own would show when the true one is silent.
+    (1..=3).for_each(|node| trio.kill(node));
+    let leaderless = || {
+        let said = trio.http(4).send(
+            "GET",
+            "/api/health/checks/quorum-queues-without-elected-leaders/all-vhosts",
+            None,
+        );
+        said.body["queues"].as_array().map_or(0, Vec::len)
+    };
+    expect_soon("it has long given up on the others", &false, || {
+        publisher.publish_confirmed(&Publication::to_queue("none", "m"))
+    });
+    assert_eq!(leaderless(), queues().len());
+}
+
+#[test]
+fn the_node_that_began_alone_comes_back_to_the_others_with_an_empty_disk() {
+    let mut trio = Trio::of_nodes(1, &[]);
+    let wanted = fill_all(&trio);
+    trio.start_more_at_once(2);
+    expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
+    trio.lose_disk(1);
+    trio.restart(&[1]);
+    let consumer = trio.channel(1);
+    consume_all(&consumer);
+    expect_all(&trio, &consumer, wanted);
+    expect_voters_everywhere(&trio, 1, &[1, 2, 3]);
+}
+
+#[test]
+fn groups_stay_shrunk_through_a_restart_and_for_queues_that_come_later() {
+    let mut trio = Trio::start();
+    trio.http(1).ok(
+        "DELETE",
+        "/api/queues/quorum/replicas/on/rabbit-3@127.0.0.1/shrink",
+        None,
+    );
+    trio.terminate();
+    trio.restart(&[1, 2, 3]);
+    fill_all(&trio);
+    expect_voters_everywhere(&trio, 1, &[1, 2]);
+    trio.start_one_more(&[1], &[]);
+    expect_voters_everywhere(&trio, 1, &[1, 2, 4]);
+}
+
+#[test]
+fn a_new_member_that_does_not_catch_up_holds_up_nobody() {
+    let mut trio = Trio::of_nodes(NODES, &["cluster.group_size=1"]);
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = trio.leader("q", 1);
+    let [new, _] = others(leader);
+    let (http, publisher) = (trio.http(leader), trio.channel(leader));
+    trio.node(new).pause();
+    let member = json!({"node": crate::members::name_of(new)});
+    std::thread::spawn(move || {
+        http.send(
+            "POST",
+            "/api/queues/quorum/%2F/q/replicas/add",
+            Some(&member),
+        )
+    });
+    let whole = || {
+        trio.http(leader)
+            .send(
+                "GET",
+                "/api/health/checks/reached-target-cluster-size",
+                None,
+            )
+            .status
+    };
+    expect_soon("it is missed", &503, whole);
+    trio.kill(new);
+    publisher.confirm_select();
+    assert!(publisher.publish_confirmed(&Publication::to_queue("q", "m")));
 }

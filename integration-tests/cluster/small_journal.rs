@@ -12,9 +12,8 @@ use serde_json::json;
 
 use crate::members::{members, name_of};
 use crate::scene::turns;
-use crate::trio::{NODES, Trio};
+use crate::trio::{NODES, SMALL, Trio, others};
 
-const SMALL: [&str; 2] = ["storage.journal_file_size=1MiB", "storage.journal_cap=4MiB"];
 const ALL: [u64; 3] = [1, 2, 3];
 const LOST_AFTER: Duration = Duration::from_secs(20);
 const BODY_BYTES: usize = 2_000;
@@ -131,7 +130,7 @@ fn a_purge_that_no_majority_has_heard_of_leaves_no_trace_on_the_disk_of_its_lead
     let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
     line.fill(&trio, 1, 2 * JOURNAL_OF_MESSAGES);
     let leader = trio.leader("q", 1);
-    let (purging, followers) = (trio.channel(leader), crate::trio::others(leader));
+    let (purging, followers) = (trio.channel(leader), others(leader));
     followers.iter().for_each(|node| trio.kill(*node));
     let answer = purging
         .connection()

@@ -1,11 +1,10 @@
 //! Brokers on this machine that form a cluster; three of them, as a rule.
 
-use std::net::{SocketAddr, TcpListener};
-use std::ops::Range;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::net::SocketAddr;
 use std::thread;
 
 use integration_tests::http::Http;
+use integration_tests::ports::free_addresses;
 use integration_tests::{BrokerProcess, Channel, Connection, expect_soon};
 use serde_json::Value;
 
@@ -16,6 +15,9 @@ pub(crate) const NODES: u64 = 3;
 /// How long members may differ once nothing happens any more.
 const EQUAL_WITHIN: std::time::Duration = std::time::Duration::from_secs(30);
 const SECRET: &str = "what the nodes of the test know";
+
+/// Journals whose files are flushed all the time.
+pub(crate) const SMALL: [&str; 2] = ["storage.journal_file_size=1MiB", "storage.journal_cap=4MiB"];
 
 pub(crate) struct Trio {
     /// In the order of their numbers, from 1.
@@ -53,7 +55,7 @@ impl Trio {
             &members,
             Some(net),
             machines,
-            &[],
+            &SMALL,
         ))
     }
 
@@ -104,6 +106,21 @@ impl Trio {
         self.nodes
             .push(start_node(number, address, &members, None, settings));
         number
+    }
+
+    /// Starts so many further nodes side by side, which know all and each other.
+    pub(crate) fn start_more_at_once(&mut self, count: u64) {
+        self.addresses.extend(free_addresses(count));
+        let members = &named_one_by_one(&self.addresses);
+        let new = (1..).zip(&self.addresses).skip(self.nodes.len());
+        thread::scope(|scope| {
+            let starting = new.map(|(number, at)| {
+                scope.spawn(move || start_node(number, *at, members, None, &[]))
+            });
+            let started = Vec::from_iter(starting).into_iter().map(|node| node.join());
+            self.nodes
+                .extend(started.map(|node| node.expect("The node must start.")));
+        });
     }
 
     /// As `cluster.nodes` names them.
@@ -348,6 +365,7 @@ fn start_node(
             "auth.loopback_users=[]",
             "disk.free_limit=16MiB",
         ];
+        let settings = [&settings, further].concat();
         return BrokerProcess::start_by(&launcher, &settings, &environment);
     }
     let settings: [&str; 2] = [&node, &listener];
@@ -376,22 +394,4 @@ fn addresses_in_own_network() -> Vec<SocketAddr> {
     nodes
         .map(|node| SocketAddr::new(Net::address(node), CLUSTER_PORT))
         .collect()
-}
-
-/// Ports that the system gives to nobody who asks for any: none is taken before its node has started.
-const PORTS: Range<u32> = 12_000..32_000;
-
-fn free_addresses(nodes: u64) -> Vec<SocketAddr> {
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    let port = || {
-        let tried = TRIED.fetch_add(1, Ordering::Relaxed);
-        // Other processes begin elsewhere.
-        let place = std::process::id().wrapping_mul(997).wrapping_add(tried);
-        (PORTS.start + place % (PORTS.end - PORTS.start)) as u16
-    };
-    let free = std::iter::repeat_with(port).filter_map(|port| {
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        TcpListener::bind(address).is_ok().then_some(address)
-    });
-    free.take(nodes as usize).collect()
 }

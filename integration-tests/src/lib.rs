@@ -9,6 +9,7 @@ pub mod connection;
 pub mod differences;
 pub mod http;
 pub mod login;
+pub mod ports;
 pub mod request;
 pub mod socket;
 pub mod trial;

@@ -24,6 +24,8 @@ const ADDRESS: &str = "SLUICEMQ_TEST_AMQP";
 const HTTP_ADDRESS: &str = "SLUICEMQ_TEST_HTTP";
 /// Names that broker's metrics: `host:port`.
 const METRICS_ADDRESS: &str = "SLUICEMQ_TEST_METRICS";
+/// If set, our own broker is a node of a cluster in which another node leads all quorum queues.
+const LED_ELSEWHERE: &str = "SLUICEMQ_TEST_LED_ELSEWHERE";
 /// RabbitMQ's modes where our own defaults differ; the `defaults` tests look at ours.
 const AS_RABBITMQ: &[&str] = &[
     "quorum.consumer_timeout_action=cancel",
@@ -53,8 +55,31 @@ fn target() -> &'static Target {
                 metrics: named(METRICS_ADDRESS),
             }
         }
+        Err(_) if env::var_os(LED_ELSEWHERE).is_some() => {
+            Target::Own(Box::new(start_behind_leader()))
+        }
         Err(_) => Target::Own(Box::new(BrokerProcess::start_with(AS_RABBITMQ))),
     })
+}
+
+fn start_behind_leader() -> BrokerProcess {
+    static LEADER: OnceLock<BrokerProcess> = OnceLock::new();
+    let addresses = crate::ports::free_addresses(2);
+    let start = |number: usize| {
+        let known = (1..=number)
+            .zip(&addresses)
+            .map(|(node, at)| format!("{node}@{at}"));
+        let own = [
+            &*format!("cluster.node={number}"),
+            &format!("cluster.nodes={}", Vec::from_iter(known).join(",")),
+            &format!("listeners.cluster={}", addresses[number - 1]),
+            "cluster.group_size=1",
+            "cluster.secret=what the nodes of the test know",
+        ];
+        BrokerProcess::start_with(&[&own, AS_RABBITMQ].concat())
+    };
+    LEADER.get_or_init(|| start(1));
+    start(2)
 }
 
 fn resolve(address: &str) -> SocketAddr {

@@ -352,8 +352,7 @@ impl StateMachine for QueueGroup {
 
     /// A message gets the time to live that its queue has when it is taken in.
     fn awaits_news(&self) -> bool {
-        self.node()
-            .is_some_and(|node| node.is_catching_up() || node.is_cut_off())
+        self.node().is_some_and(|node| !node.is_up_to_date())
     }
 
     fn fail(&self, why: &str) {

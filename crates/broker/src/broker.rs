@@ -71,6 +71,7 @@ impl Broker {
         broker.drop_transient().await;
         let node = &broker.node;
         if let Some(replication) = &node.replication {
+            replication.await_groups().await;
             replication.has_started();
         }
         node.warming.start(node).map_err(OpenError::Thread)?;

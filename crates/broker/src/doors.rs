@@ -88,8 +88,8 @@ impl Door {
             return Ok(false);
         };
         Ok(match self {
-            Door::Deadline => queue.extend(node, named.id, unsettled.entry),
-            Door::Reason => queue.note_reason(named.id, unsettled.entry, reason),
+            Door::Deadline => node.extend(&queue, named.id, unsettled.entry),
+            Door::Reason => node.note_reason(&queue, named.id, unsettled.entry, reason),
         })
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use broker_core::channel::{Confirm, ConfirmRun, Confirms, Resolved, Unacked, Unsettled, Verdict};
 use broker_core::flow::{ChannelHold, HoldBounds};
 use broker_core::metadata::QueueId;
-use broker_core::queue::HolderId;
+use broker_core::queue::{EntryId, HolderId};
 use broker_core::{ConsumerTag, Refusal};
 use parking_lot::Mutex;
 
@@ -49,6 +49,8 @@ pub(crate) struct Deliveries {
     /// Settled by the client in this turn, and their queues have not heard of it yet. Only in a cluster, where
     /// the next leader of a queue must not take them for lost.
     pub(crate) leaving: Vec<Unsettled<QueueId>>,
+    /// The same for what is settled in a transaction, until that ends.
+    pub(crate) uncommitted: Vec<Unsettled<QueueId>>,
     /// Queues that deliver here or did; they are told when the channel ends.
     pub(crate) queues: Vec<QueueId>,
     pub(crate) open: bool,
@@ -60,7 +62,15 @@ pub(crate) struct Deliveries {
 impl Deliveries {
     /// What no queue may give to anybody else.
     pub(crate) fn in_hand(&self) -> impl Iterator<Item = &Unsettled<QueueId>> {
-        self.unacked.iter().chain(&self.leaving)
+        self.unacked
+            .iter()
+            .chain(&self.leaving)
+            .chain(&self.uncommitted)
+    }
+
+    /// What a transaction has settled is about to be told to its queues.
+    pub(crate) fn commit(&mut self) {
+        self.leaving.extend(std::mem::take(&mut self.uncommitted));
     }
 
     /// The queues have heard of all that was settled.
@@ -109,6 +119,7 @@ impl Holder {
             deliveries: Mutex::new(Deliveries {
                 unacked: Unacked::new(),
                 leaving: Vec::new(),
+                uncommitted: Vec::new(),
                 queues: Vec::new(),
                 open: true,
                 taken: Taken::default(),
@@ -224,6 +235,13 @@ impl Holder {
         }
     }
 
+    /// These deliveries were late, and their queue has them back.
+    pub(crate) fn withdraw(&self, queue: QueueId, entries: &[EntryId]) {
+        let mut deliveries = self.deliveries.lock();
+        deliveries.unacked.withdraw(queue, entries);
+        deliveries.tell();
+    }
+
     /// The client learns that a consumer is gone, if it wants to.
     // rabbitmq: capability consumer_cancel_notify.
     pub(crate) fn consumer_cancelled(&self, tag: &ConsumerTag) {
@@ -239,20 +257,17 @@ impl Holder {
         }
     }
 
-    /// Takes the deliveries that acks, nacks or rejects name, up to the first that fails. Those that are `leaving` count as in hand until
-    /// [`Deliveries::left`].
+    /// Takes the deliveries that acks, nacks or rejects name, up to the first that fails. `keep` may note them as still in hand.
     pub(crate) fn take(
         &self,
         mut tags: impl Iterator<Item = (u64, bool)>,
-        leaving: bool,
+        keep: impl FnOnce(&mut Deliveries, &[Unsettled<QueueId>]),
         out: &mut Resolved<QueueId>,
     ) -> Result<(), Refusal> {
         let mut deliveries = self.deliveries.lock();
         let taken =
             tags.try_for_each(|(tag, multiple)| deliveries.unacked.settle(tag, multiple, out));
-        if leaving {
-            deliveries.leaving.extend_from_slice(out.items());
-        }
+        keep(&mut deliveries, out.items());
         deliveries.tell();
         taken
     }

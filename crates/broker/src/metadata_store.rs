@@ -3,10 +3,11 @@
 //! A change is proposed as bytes, applied when it is durable, and its outcome goes back to whoever
 //! asked. Readers take a short lock and never hold it across an await.
 
-use std::collections::{BTreeSet, HashMap};
+mod asking;
+
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
@@ -14,10 +15,9 @@ use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
+use tokio::sync::oneshot;
 
-use crate::bounds::METADATA_MS_MAX;
+use self::asking::{Asking, Fate};
 use crate::durability::METADATA_STREAM;
 use crate::error::OpenError;
 use crate::files::METADATA_STORE;
@@ -37,13 +37,6 @@ pub(crate) enum Waiting {
     Ticket(u64),
 }
 
-/// A change that this node asked the cluster for.
-struct Asked {
-    answer: Answer,
-    /// The leader did not take it; it may be asked again.
-    refused: Arc<Notify>,
-}
-
 /// Set in the length of a change that says which node asked for it.
 ///
 /// ```text
@@ -53,9 +46,6 @@ struct Asked {
 /// ```
 const ASKED: u32 = 1 << 31;
 
-/// How soon a change that nobody took is asked for again.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
-
 pub(crate) struct MetadataStore {
     state: RwLock<State>,
     /// Held while an entry is applied, which may be several changes: half of one is never saved.
@@ -63,9 +53,8 @@ pub(crate) struct MetadataStore {
     /// Copy of `Metadata::version`, so that caches can be checked without the lock.
     version: AtomicU64,
     staging: OnceLock<Arc<Staging<Waiting>>>,
-    /// This node's number, if there are others.
-    asker: Option<u64>,
-    asked: Mutex<HashMap<u64, Asked>>,
+    /// If there are other nodes.
+    asking: Option<Arc<Asking>>,
     node: Weak<Node>,
 }
 
@@ -103,8 +92,7 @@ impl MetadataStore {
             applying: Mutex::default(),
             version,
             staging: OnceLock::new(),
-            asker,
-            asked: Mutex::default(),
+            asking: asker.map(|node| Arc::new(Asking::new(node))),
             node,
         }
     }
@@ -146,7 +134,11 @@ impl MetadataStore {
             return receiver;
         };
         match serde_json::to_vec(change) {
-            Ok(bytes) if self.asker.is_some() => self.ask(staging, bytes, answer),
+            Ok(bytes) if let Some(asking) = &self.asking => {
+                if let Some(node) = self.node.upgrade() {
+                    asking.ask(&node, staging, (change, bytes), answer);
+                }
+            }
             Ok(bytes) => staging.stage(true, Some(Waiting::Here(answer)), |batch| {
                 batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
                 batch.extend_from_slice(&bytes);
@@ -156,76 +148,16 @@ impl MetadataStore {
         receiver
     }
 
-    /// Asks the cluster for a change, again and again until this node applies it.
-    fn ask(&self, staging: &Arc<Staging<Waiting>>, change: Vec<u8>, answer: Answer) {
-        let ticket = rand::random();
-        let refused = Arc::new(Notify::new());
-        let asked = Asked {
-            answer,
-            refused: refused.clone(),
-        };
-        self.asked.lock().insert(ticket, asked);
-        let staging = staging.clone();
-        let asker = self.asker.unwrap_or_default();
-        let Some(runtime) = self.node.upgrade().and_then(|node| node.runtime.clone()) else {
-            return;
-        };
-        let me = self.node.clone();
-        runtime.spawn(async move {
-            let end = Instant::now() + Duration::from_millis(METADATA_MS_MAX);
-            loop {
-                stage_asked(&staging, asker, ticket, &change);
-                let waited = tokio::time::timeout_at(end, refused.notified()).await;
-                let Some(node) = me.upgrade() else { return };
-                let open = node.metadata.asked.lock().contains_key(&ticket);
-                if !open {
-                    return;
-                }
-                if waited.is_err() {
-                    node.metadata.give_up(ticket);
-                    return;
-                }
-                drop(node);
-                tokio::time::sleep(ASK_AGAIN_AFTER).await;
-            }
-        });
-    }
-
-    fn give_up(&self, ticket: u64) {
-        if let Some(asked) = self.asked.lock().remove(&ticket) {
-            let what = "a majority of the cluster's nodes cannot be reached: nothing is changed";
-            // Whoever asked may have hung up.
-            let refusal = Refusal::NoMajority { what: what.into() };
-            let _ = asked.answer.send((0, Err(refusal)));
-        }
-    }
-
-    /// The leader did not take these changes.
-    fn refused(&self, tickets: impl Iterator<Item = u64>) {
-        let asked = self.asked.lock();
-        for ticket in tickets {
-            if let Some(asked) = asked.get(&ticket) {
-                asked.refused.notify_one();
-            }
-        }
-    }
-
-    /// The state came from another member. What this node asked for may be in it and is never applied here, so
-    /// all of it is asked for again.
+    /// The state came from another member. What this node asked for may be in it and is never applied here.
     pub(crate) fn ask_again(&self) {
-        for asked in self.asked.lock().values() {
-            asked.refused.notify_one();
-        }
+        self.asking.iter().for_each(|asking| asking.skipped());
     }
 
-    /// Takes whoever waits for a change that this node asked for.
-    fn take_asked(&self, node: u64, ticket: u64) -> Option<Answer> {
-        if self.asker != Some(node) {
-            return None;
+    /// Tells whoever waits for a change, if this node asked for it.
+    fn tell(&self, (node, ticket): Asker, answered: Answered) {
+        if let Some(asking) = self.asking.as_ref().filter(|asking| asking.node == node) {
+            asking.tell(ticket, Fate::Applied(answered));
         }
-        let asked = self.asked.lock().remove(&ticket)?;
-        asked.refused.notify_one();
-        Some(asked.answer)
     }
 
     /// Applies one entry: each change of the batch, with its outcome.
@@ -233,13 +165,13 @@ impl MetadataStore {
         &self,
         index: u64,
         payload: &[u8],
-        mut each: impl FnMut(&MetadataChange, Result<Outcome, Refusal>, Option<Answer>),
+        mut each: impl FnMut(&MetadataChange, Result<Outcome, Refusal>, Option<Asker>),
     ) {
         let _whole = self.applying.lock();
         let mut rest = payload;
-        while let Some((written, bytes, after)) = next_change(rest) {
+        while let Some((asked, bytes, after)) = next_change(rest) {
             rest = after;
-            let asked = written.and_then(|(node, ticket)| self.take_asked(node, ticket));
+
             match serde_json::from_slice::<MetadataChange>(bytes) {
                 Ok(change) => {
                     let outcome = self.apply_change(index, &change);
@@ -383,13 +315,13 @@ impl StateMachine for MetadataMachine {
                         .iter()
                         .any(|event| matches!(event, MetadataEvent::QueueReconfigured { .. }));
                 }
-                let here = match waiting.next() {
-                    Some(Waiting::Here(answer)) => Some(answer),
-                    _ => None,
-                };
-                if let Some(answer) = asked.or(here) {
+                match (asked, waiting.next()) {
+                    (Some(asker), _) => node.metadata.tell(asker, (entry.index, outcome)),
                     // Whoever asked may have hung up.
-                    let _ = answer.send((entry.index, outcome));
+                    (None, Some(Waiting::Here(answer))) => {
+                        drop(answer.send((entry.index, outcome)))
+                    }
+                    (None, _) => {}
                 }
             });
         if reconfigures && node.replication.is_some() {
@@ -411,12 +343,14 @@ impl StateMachine for MetadataMachine {
             ?why,
             "changes of the metadata are abandoned"
         );
-        if let Some(node) = self.node.upgrade() {
+        if let Some(node) = self.node.upgrade()
+            && let Some(asking) = &node.metadata.asking
+        {
             let tickets = waiting.iter().filter_map(|waiting| match waiting {
                 Waiting::Ticket(ticket) => Some(*ticket),
                 Waiting::Here(_) => None,
             });
-            node.metadata.refused(tickets);
+            tickets.for_each(|ticket| asking.tell(ticket, Fate::GivenUp));
         }
     }
 }

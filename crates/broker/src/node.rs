@@ -223,7 +223,7 @@ impl Node {
                 }
                 MetadataEvent::NodeJoined { .. } | MetadataEvent::NodeForgotten { .. } => {
                     if let Some(replication) = &self.replication {
-                        replication.nodes_changed(self);
+                        replication.refresh_nodes(self);
                     }
                 }
                 MetadataEvent::UserDeleted { user } => {
@@ -369,6 +369,7 @@ impl Node {
             self.traffic.queue_deleted(queue.kind, traffic);
         }
         queue.close(self);
+        self.cancel_attached(id);
         queue.gate.close(self, &queue);
         match queue.lane {
             Lane::Inline => self.storage.paged().drop_store(queue.store()),
@@ -465,9 +466,7 @@ impl Node {
     /// A consumer kept deliveries for too long.
     fn on_timeout(&self, holder: &Arc<Holder>, timed_out: &TimedOut) {
         let channel = holder.number;
-        if holder.session.is_guest() {
-            self.guest_timed_out(holder, timed_out.timeout_ms);
-        }
+
         if timed_out.action == TimeoutAction::CloseChannel {
             let refusal = Refusal::DeliveryTimedOut {
                 channel,

@@ -84,6 +84,7 @@ pub(crate) struct Queue {
 pub(crate) struct QueueState {
     pub(crate) machine: QueueMachine<Content>,
     pub(crate) holders: FxHashMap<HolderId, Arc<Holder>>,
+    /// What outboxes know consumers by; that of a guest goes by numbers.
     pub(crate) tags: FxHashMap<ConsumerId, ConsumerTag>,
     /// What the log must know of entries that are in segments or were returned.
     pub(crate) ledger: Ledger,
@@ -306,7 +307,7 @@ impl Queue {
                 delivery_count: arrival.meta.delivery_count,
                 acquired_count: arrival.meta.acquired_count,
             };
-            if state.ends_empty {
+            if state.ends_empty && state.is_ending(now) {
                 // It goes in all the same: members of a group must agree, and the deletion may yet be refused.
                 after.refused.push(id);
             }
@@ -340,7 +341,7 @@ impl Queue {
         self.run(node, now, state, after);
     }
 
-    /// Deliveries of this holder end one way or the other.
+    /// Deliveries of a channel of this node end one way or the other. Answers false when that has to wait for a leader.
     pub(crate) fn settle(
         self: &Arc<Self>,
         node: &Node,
@@ -348,10 +349,24 @@ impl Queue {
         entries: &[EntryId],
         how: Settlement,
         after: &mut After,
-    ) {
-        if node.is_away(self) {
+    ) -> bool {
+        // During the roll call the machine may not know yet who holds them.
+        if node.is_away(self) || node.calls_roll(self.lane) {
             return node.settle_away(self, holder, entries, how);
         }
+        self.settle_here(node, holder, entries, how, after);
+        true
+    }
+
+    /// The same for any holder that the machine knows.
+    pub(crate) fn settle_here(
+        self: &Arc<Self>,
+        node: &Node,
+        holder: HolderId,
+        entries: &[EntryId],
+        how: Settlement,
+        after: &mut After,
+    ) {
         self.act(node, after, |machine, now, effects| {
             machine.settle(now, holder, entries, how, effects);
         });
@@ -497,10 +512,10 @@ impl Queue {
         cause: ReturnCause,
         after: &mut After,
     ) {
+        node.forget_channel(self, holder);
         if node.is_away(self) {
             return node.detach_away(self, holder, cause);
         }
-        node.forget_attachments(self.id, holder);
         let now = clock::now();
         let mut state = self.state.lock();
         if state.deleted {
@@ -751,7 +766,7 @@ impl Queue {
         let mut effects = std::mem::take(&mut state.effects);
         if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
             after.timed_out.extend(self.about_late(state, &effects));
-            self.withdraw_late(state, &effects);
+            self.withdraw_late(node, state, &effects);
         }
         let unreadable = deliver::deliver(self, node, state, &effects, &mut after.trace_copies);
         let acked_before = state.traffic.ack;
@@ -859,6 +874,7 @@ impl Queue {
             Effect::ConsumerCancelled {
                 consumer, holder, ..
             } => {
+                node.remove_attachment(self, consumer);
                 let tag = state.tags.remove(&consumer);
                 if let (Some(tag), Some(holder)) = (tag, state.holders.get(&holder)) {
                     holder.consumer_cancelled(&tag);

@@ -11,6 +11,7 @@ mod away;
 mod balance;
 pub(crate) mod calls;
 pub(crate) mod enquiry;
+mod errands;
 mod figures;
 mod install;
 mod inward;
@@ -102,6 +103,10 @@ pub struct ClusterOptions {
 /// before the log of the metadata is. So the bound is beyond what a journal within its cap holds:
 /// whatever is left out is missing on this member.
 const EARLY_BATCHES_MAX: usize = 16_000_000;
+
+/// How long a node that starts for the first time waits for its groups to begin.
+const BEGIN_TIME_MAX: Duration = Duration::from_secs(5);
+const BEGIN_LOOK: Duration = Duration::from_millis(5);
 
 /// How long a node that stops waits for others to lead what it led.
 const HAND_OVER_MS_MAX: u64 = 8_000;
@@ -367,9 +372,10 @@ impl Replication {
             stream,
         });
         let times = RaftTimes::default();
-        let beginning = match self.options.alone {
-            true => Beginning::Alone,
-            false => Beginning::With(members),
+        let beginning = match self.metadata() {
+            _ if self.options.alone => Beginning::Alone,
+            Some(metadata) => Beginning::After(metadata.founding(), members),
+            None => Beginning::With(members),
         };
         RaftGroup::open(log, machine, &self.links, disk, notes, times, beginning)
             .await
@@ -500,6 +506,14 @@ impl Replication {
     /// A change that this node has asked for since its start is applied, and so are all before it.
     pub(crate) fn has_started(&self) {
         self.is_starting.store(false, Ordering::Release);
+    }
+
+    /// Whoever hears that all nodes are ready may take one away. Bounded by [`BEGIN_TIME_MAX`]: one may be gone already.
+    pub(crate) async fn await_groups(&self) {
+        let end = Instant::now() + BEGIN_TIME_MAX;
+        while !self.groups().all(|group| group.has_begun()) && Instant::now() < end {
+            tokio::time::sleep(BEGIN_LOOK).await;
+        }
     }
 
     /// Ends the groups on this node.

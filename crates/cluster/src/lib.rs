@@ -24,7 +24,7 @@ pub use links::{
 };
 pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
 pub use raft::{
-    Beginning, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes, ReplayedLog,
+    Beginning, Founding, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes, ReplayedLog,
     control_stream,
 };
 pub use solo::SoloGroup;

@@ -15,6 +15,7 @@ mod group;
 mod hand_over;
 mod inbound;
 mod log;
+mod membership;
 mod network;
 mod newcomer;
 mod outside;
@@ -22,6 +23,7 @@ mod pending;
 mod replay;
 mod types;
 
+pub use self::newcomer::Founding;
 pub use group::{Beginning, RaftGroup, RaftTimes};
 pub use log::{LogDisk, LogDone, LogNotes, control_stream};
 pub use replay::{LogFault, ReplayedLog};

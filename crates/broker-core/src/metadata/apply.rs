@@ -149,7 +149,7 @@ impl Metadata {
                 self.check_unbind(vhost, wanted, *connection).map(|_| ())
             }
             C::JoinNode { node, recall, .. } => self.check_join(*node, *recall),
-            C::ForgetNode { .. } | C::SetDefaults { .. } => Ok(()),
+            C::ForgetNode { .. } | C::SetMember { .. } | C::SetDefaults { .. } => Ok(()),
         }
     }
 
@@ -323,6 +323,14 @@ impl Metadata {
             } => self.join_node(*node, address, *recall, events),
             C::ForgetNode { node } => {
                 self.forget_node(*node, events);
+                Ok(())
+            }
+            C::SetMember {
+                group,
+                node,
+                is_wanted,
+            } => {
+                self.roster.set_member(*group, *node, *is_wanted);
                 Ok(())
             }
             C::SetDefaults { defaults } => {

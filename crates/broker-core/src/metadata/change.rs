@@ -191,6 +191,12 @@ pub enum MetadataChange {
     },
     /// A node is one of the cluster no more. What lived on it alone is deleted.
     ForgetNode { node: NodeId },
+    /// An operator takes a node out of a replica group, or puts it in: what is done unasked must not undo that.
+    SetMember {
+        group: u32,
+        node: NodeId,
+        is_wanted: bool,
+    },
 
     /// Replaces the defaults and limits of the whole cluster.
     SetDefaults { defaults: Defaults },

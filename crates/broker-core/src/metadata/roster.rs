@@ -19,6 +19,12 @@ pub struct Roster {
     /// Address of each node that joined (`host:port`).
     joined: BTreeMap<NodeId, Box<str>>,
     forgotten: BTreeSet<NodeId>,
+    /// Replica groups, and nodes that an operator took out of them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    unwanted: BTreeSet<(u32, NodeId)>,
+    /// Groups that lost a member so since a node joined or was forgotten.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    shrunk: BTreeSet<u32>,
 }
 
 impl Roster {
@@ -31,6 +37,20 @@ impl Roster {
         let mut nodes: BTreeMap<NodeId, &str> = configured.chain(joined).collect();
         nodes.retain(|node, _| !self.forgotten.contains(node));
         nodes
+    }
+
+    /// Whether a replica group with too few members may take this node in unasked.
+    pub fn may_take_in(&self, group: u32, node: NodeId) -> bool {
+        !self.shrunk.contains(&group) && !self.unwanted.contains(&(group, node))
+    }
+
+    pub(super) fn set_member(&mut self, group: u32, node: NodeId, is_wanted: bool) {
+        if is_wanted {
+            self.unwanted.remove(&(group, node));
+        } else {
+            self.unwanted.insert((group, node));
+            self.shrunk.insert(group);
+        }
     }
 
     /// Whether nothing was decided yet.
@@ -73,6 +93,9 @@ impl Metadata {
         self.check_join(node, recall)?;
         let was_forgotten = self.roster.forgotten.remove(&node);
         let before = self.roster.joined.insert(node, address.into());
+        if before.is_none() {
+            self.roster.shrunk.clear();
+        }
         if was_forgotten || before.as_deref() != Some(address) {
             let address = address.into();
             events.push(MetadataEvent::NodeJoined { node, address });
@@ -86,6 +109,8 @@ impl Metadata {
         if !self.roster.forgotten.insert(node) {
             return;
         }
+        self.roster.shrunk.clear();
+        self.roster.unwanted.retain(|(_, other)| *other != node);
         let mut lost: Vec<QueueId> = self
             .queues
             .values()
@@ -154,6 +179,23 @@ mod tests {
         );
         metadata.apply(&join(2, "b:1", true)).unwrap();
         assert_eq!(nodes(&metadata).len(), 2);
+    }
+
+    #[test]
+    fn a_group_that_was_shrunk_waits_for_a_new_node_and_never_takes_the_old_one_back_unasked() {
+        let mut metadata = Metadata::new(Defaults::default());
+        let mut after = |change| {
+            metadata.apply(&change).unwrap();
+            [3, 4].map(|node| metadata.roster().may_take_in(1, NodeId(node)))
+        };
+        let set = |is_wanted| MetadataChange::SetMember {
+            group: 1,
+            node: NodeId(3),
+            is_wanted,
+        };
+        assert_eq!(after(set(false)), [false, false]);
+        assert_eq!(after(join(4, "d:1", false)), [false, true]);
+        assert_eq!(after(set(true)), [true, true]);
     }
 
     #[test]

@@ -127,6 +127,11 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
+    /// The tag of a consumer.
+    pub fn tag_of(&self, consumer: ConsumerId) -> Option<&crate::ConsumerTag> {
+        Some(&self.leases.get(self.leases.find(consumer)?).consumer()?.tag)
+    }
+
     /// The channel of a consumer.
     pub fn holder_of(&self, consumer: ConsumerId) -> Option<HolderId> {
         Some(self.leases.get(self.leases.find(consumer)?).holder)

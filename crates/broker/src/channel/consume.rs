@@ -200,6 +200,7 @@ impl Channel {
         let Some((queue, consumer)) = self.consumers.remove(tag) else {
             return;
         };
+        self.node.await_deliveries(&queue, consumer).await;
         self.node.stop_waiting(&self.holder, consumer);
         let mut after = After::default();
         queue.remove_consumer(&self.node, consumer, &mut after);

@@ -8,6 +8,7 @@ use broker_core::queue::{DiscardCause, ReturnCause, Settlement};
 use smallvec::SmallVec;
 
 use super::Channel;
+use crate::holder::Deliveries;
 use crate::long_work;
 use crate::observe::QueueTraffic;
 use crate::queue::{After, Lane};
@@ -77,11 +78,14 @@ impl Channel {
         how: Settlement,
     ) -> Result<(), Refusal> {
         self.resolved.clear();
-        // What is given back is anybody's, whoever leads.
-        let leaving = self.node.replication.is_some()
-            && !matches!(how, Settlement::Requeue(_))
-            && self.mode != ChannelMode::Tx;
-        let taken = self.holder.take(tags, leaving, &mut self.resolved);
+        let keep = |deliveries: &mut Deliveries, taken: &[_]| match how {
+            _ if self.node.replication.is_none() => {}
+            _ if self.mode == ChannelMode::Tx => deliveries.uncommitted.extend_from_slice(taken),
+            // What is given back is anybody's, whoever leads.
+            Settlement::Requeue(_) => {}
+            _ => deliveries.leaving.extend_from_slice(taken),
+        };
+        let taken = self.holder.take(tags, keep, &mut self.resolved);
         self.count_late();
         if self.mode == ChannelMode::Tx {
             return taken.and(self.transaction.settle(how, &mut self.resolved));
@@ -137,8 +141,9 @@ impl Channel {
             let mut after = After::default();
             let sending = self.node.keep_settled(&queue, &entries, run[0].2);
             long_work::in_place(entries.len() as u64, || {
-                queue.settle(&self.node, self.holder.id, &entries, run[0].2, &mut after);
-                self.node.settled_is_sent(sending);
+                let is_sent =
+                    queue.settle(&self.node, self.holder.id, &entries, run[0].2, &mut after);
+                self.node.settled_is_sent(sending.filter(|_| is_sent));
                 self.node.carry_out(&queue, after);
             });
         }

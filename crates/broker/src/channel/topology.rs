@@ -421,13 +421,7 @@ impl Channel {
     async fn declared(&mut self, record: &Arc<QueueRecord>) -> Result<QueueDeclared, Refusal> {
         self.last_queue = Some(record.name.clone());
         let queue = self.live(record)?;
-        if !queue.touch() {
-            return Err(Refusal::QueueNotFound {
-                queue: record.name.clone(),
-                vhost: record.vhost.clone(),
-            });
-        }
-        let (ready, consumers) = self.node.counts(&queue).await?;
+        let (ready, consumers) = self.node.use_declared(&queue).await?;
         Ok(QueueDeclared {
             queue: record.name.clone(),
             message_count: u32::try_from(ready).unwrap_or(u32::MAX),
@@ -574,22 +568,9 @@ impl Channel {
             Err(Refusal::QueueNotFound { .. }) => None,
             Err(refusal) => return Err(refusal),
         };
-        let live = record.and_then(|record| self.node.queue(record.id));
-        if live.is_none() && (if_unused || if_empty) {
-            // One that is declared at this moment may be in use by the time the deletion comes about.
+        // One that is declared at this moment comes after the deletion.
+        let Some(live) = record.and_then(|record| self.node.queue(record.id)) else {
             return Ok(0);
-        }
-        let decided = live
-            .clone()
-            .filter(|queue| (if_unused || if_empty) && !self.node.is_away(queue));
-        let (ready, consumers) = match live {
-            Some(_) if let Some(queue) = &decided => queue.end_if(if_unused, if_empty),
-            Some(queue) if if_unused || if_empty || !self.node.is_away(&queue) => {
-                self.node.counts(&queue).await?
-            }
-            // A queue whose node is dead can be deleted all the same.
-            Some(queue) => self.node.counts_soon(&queue).await,
-            None => (0, 0),
         };
         let deletion = QueueDeletion {
             vhost: self.vhost(),
@@ -597,18 +578,14 @@ impl Channel {
             connection: self.connection(),
             if_unused,
             if_empty,
-            consumers,
-            ready,
+            consumers: 0,
+            ready: 0,
         };
         // rabbitmq: the channel's own consumers hear of it after delete-ok; some clients take a
         // cancel in its place for a failure.
         self.holder.hold_cancels();
         self.cancels_held = true;
-        let deleted = self.change(MetadataChange::DeleteQueue(deletion)).await;
-        if let (Err(_), Some(queue)) = (&deleted, decided) {
-            queue.stay();
-        }
-        deleted?;
+        let ready = self.node.delete_queue(&live, deletion).await?;
         Ok(u32::try_from(ready).unwrap_or(u32::MAX))
     }
 }

@@ -100,6 +100,7 @@ impl Channel {
             // rabbitmq: what is published is in its queue before anything comes back to it.
             self.settle_down().await;
         }
+        self.holder.deliveries.lock().commit();
         for (how, items) in settlements {
             self.settles
                 .extend(items.iter().map(|item| (item.queue, item.entry, how)));
@@ -122,6 +123,7 @@ impl Channel {
         self.transaction_bytes = 0;
         let mut deliveries = self.holder.deliveries.lock();
         self.transaction.rollback(&mut deliveries.unacked);
+        deliveries.uncommitted = Vec::new();
         deliveries.tell();
         drop(deliveries);
         self.show_uncommitted();

@@ -1,6 +1,6 @@
 //! The cluster as operators look at it: which nodes there are, and where replica groups stand.
 
-use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::metadata::{QueueDeletion, QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
 use cluster::{GroupStatus, NodeId, Role};
 
@@ -128,6 +128,21 @@ impl Broker {
     pub async fn purge(&self, queue: QueueId) -> Option<Result<u64, broker_core::Refusal>> {
         let queue = self.node().queue(queue)?;
         Some(self.node().purge(&queue).await)
+    }
+
+    /// Deletes a queue. Its counts are asked of whoever decides in it, whatever the deletion says of them.
+    ///
+    /// # Errors
+    /// A condition does not hold, or a majority is missing.
+    pub async fn delete_queue(
+        &self,
+        queue: QueueId,
+        deletion: QueueDeletion,
+    ) -> Result<(), broker_core::Refusal> {
+        if let Some(queue) = self.node().queue(queue) {
+            self.node().delete_queue(&queue, deletion).await?;
+        }
+        Ok(())
     }
 
     /// Asks every node to hand over what it leads too much. Returns at once.

@@ -177,7 +177,7 @@ pub(super) fn state_of(state: &QueueState, entry: &EntryView<'_, Content>) -> Me
             since,
         } => MessageState::Unacked {
             channel: state.holders.get(&holder).cloned().map(ChannelView::new),
-            consumer: consumer.and_then(|consumer| state.tags.get(&consumer).cloned()),
+            consumer: consumer.and_then(|consumer| state.machine.tag_of(consumer).cloned()),
             since_ms: since.0,
         },
     }

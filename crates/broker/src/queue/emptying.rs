@@ -36,10 +36,17 @@ impl Queue {
         let consumers: Vec<(HolderId, ConsumerTag)> = state
             .machine
             .consumers()
-            .map(|view| (view.consumer.holder, view.consumer.tag.clone()))
+            .filter_map(|view| {
+                Some((
+                    view.consumer.holder,
+                    state.tags.get(&view.consumer.id)?.clone(),
+                ))
+            })
             .collect();
         let holders = std::mem::take(&mut state.holders);
-        state.tags.clear();
+        for (consumer, _) in state.tags.drain() {
+            node.remove_attachment(self, consumer);
+        }
         state.consumer_arguments = None;
         let empty = QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
         let machine = std::mem::replace(&mut state.machine, empty);

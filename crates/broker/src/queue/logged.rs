@@ -45,6 +45,14 @@ impl Queue {
         Some(group)
     }
 
+    /// For a member that gets a snapshot, and so misses the entry with the mark.
+    pub(crate) fn mark_again(&self, node: &Node) {
+        let up_to_index = self.state.lock().ledger.handed_out_index();
+        if let (Lane::Group(group), 1..) = (self.lane, up_to_index) {
+            node.groups.handed_out(group, self.id, up_to_index);
+        }
+    }
+
     /// The node stops in order: what was handed out has come back and is counted exactly.
     pub(crate) fn take_mark_back(&self, node: &Node) {
         let Lane::Group(group) = self.lane else {

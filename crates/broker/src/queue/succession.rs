@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use broker_core::ConsumerTag;
 use broker_core::queue::{
     Consumer, Entry, EntryId, Pause, QueueFault, QueueMachine, ReturnCause, Settlement,
 };
@@ -63,7 +64,10 @@ impl Queue {
         let QueueState {
             machine, effects, ..
         } = &mut *state;
-        let tag = consumer.tag.clone();
+        let tag = match holder.session.is_guest() {
+            true => ConsumerTag::new(id.0.to_string()),
+            false => consumer.tag.clone(),
+        };
         match machine.held_of(id) {
             Some(given) => {
                 let kept: BTreeSet<EntryId> = held.iter().copied().collect();

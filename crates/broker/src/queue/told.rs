@@ -101,18 +101,22 @@ impl Queue {
 
     /// Late deliveries have been taken back: their tags mean nothing any more, before the same
     /// messages go out again under others.
-    pub(super) fn withdraw_late(&self, state: &QueueState, effects: &Effects<Content>) {
+    pub(super) fn withdraw_late(
+        &self,
+        node: &Node,
+        state: &QueueState,
+        effects: &Effects<Content>,
+    ) {
         for effect in effects {
             let Effect::TimedOut(late) = effect else {
                 continue;
             };
+            node.tell_late(self.id, late);
             if late.action == TimeoutAction::CloseChannel {
                 continue;
             }
             if let Some(holder) = state.holders.get(&late.holder) {
-                let mut deliveries = holder.deliveries.lock();
-                deliveries.unacked.withdraw(self.id, &late.entries);
-                deliveries.tell();
+                holder.withdraw(self.id, &late.entries);
             }
         }
     }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::Replication;
 use super::calls::{CallError, Place};
-use super::wire::{Call, Wire, WireCause, WireMessage, WireSettlement};
+use super::wire::{Attach, Call, Wire, WireCause, WireMessage, WireSettlement};
 use crate::firehose::{self, TraceCopy};
 use crate::holder::Holder;
 use crate::node::Node;
@@ -203,12 +203,13 @@ impl Node {
         consumer: &Consumer,
         held: Vec<EntryId>,
     ) -> Result<Option<NodeId>, CallError> {
-        let call = Call::Attach {
+        let attach = Attach {
             holder: holder.id.0,
             channel: holder.number,
             consumer: consumer.into(),
             held: held.into_iter().map(|entry| entry.0).collect(),
         };
+        let call = Call::AttachAs(attach, consumer.tag.to_string());
         let place = self.place(queue);
         match (self.ask_place(queue, call).await?, place) {
             (Some(_), Place::At(node)) => Ok(Some(node)),
@@ -236,6 +237,16 @@ impl Node {
         let at = attachment.and_then(|(_, attachment)| attachment.at);
         if let Some(at) = at.filter(|at| *at != replication.me()) {
             self.say_cancel(at, queue, consumer);
+        }
+    }
+
+    /// A consumer is about to be cancelled. What another node has sent for it has left its queue, and must arrive first.
+    pub(crate) async fn await_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
+        let mut sender = None;
+        self.change_attachment(consumer, |_, away| sender = away);
+        if let Some(at) = sender {
+            self.pause_away(queue, consumer, Pause::CHANNEL_FLOW);
+            self.ask(at, queue.id, Call::Counts).await;
         }
     }
 
@@ -329,15 +340,16 @@ impl Node {
         });
     }
 
+    /// Answers false when it is kept for later.
     pub(crate) fn settle_away(
         &self,
         queue: &Queue,
         holder: HolderId,
         entries: &[EntryId],
         how: Settlement,
-    ) {
+    ) -> bool {
         let Some(replication) = &self.replication else {
-            return;
+            return false;
         };
         let settle = UnsentSettle {
             queue: queue.id,
@@ -350,9 +362,11 @@ impl Node {
             .lock()
             .iter()
             .any(|waiting| waiting.queue == queue.id && waiting.holder == holder);
-        if waits || !self.send_settle(queue, &settle) {
+        let is_sent = !waits && self.send_settle(queue, &settle);
+        if !is_sent {
             unsent.lock().push(settle);
         }
+        is_sent
     }
 
     /// Tells the node that leads the queue, if every consumer of the channel at the queue is there.
@@ -375,13 +389,6 @@ impl Node {
     }
 
     pub(crate) fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        self.forget_attachments(queue.id, holder);
-        let of_channel =
-            |settle: &UnsentSettle| settle.queue == queue.id && settle.holder == holder;
-        replication.unsent.forget(of_channel);
         if let Place::At(node) = self.place(queue) {
             self.say(
                 node,
@@ -394,11 +401,24 @@ impl Node {
         }
     }
 
-    pub(crate) fn forget_attachments(&self, queue: QueueId, holder: HolderId) {
-        if let Some(replication) = &self.replication {
-            replication
-                .attachments
-                .retain(|_, own| own.queue.id != queue || own.holder.id != holder);
+    /// A channel ends. What it has settled must not go back with the rest.
+    pub(crate) fn forget_channel(&self, queue: &Queue, holder: HolderId) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        replication
+            .attachments
+            .retain(|_, own| own.queue.id != queue.id || own.holder.id != holder);
+        if replication.unsent.of(queue.id, holder).is_empty() {
+            return;
+        }
+        replication
+            .unsent
+            .forget(|settle| settle.queue == queue.id && settle.holder == holder);
+        if let Lane::Group(group) = queue.lane
+            && let Some(leader) = self.leader_of(group)
+        {
+            self.tell_settled_before(group, leader);
         }
     }
 
@@ -497,6 +517,22 @@ impl Node {
         }
     }
 
+    /// The queue is deleted. Its leader says so as well, if it lives and has the consumers.
+    pub(crate) fn cancel_attached(&self, queue: QueueId) {
+        self.cancel_all(|own| own.queue.id == queue && own.has_arrived);
+    }
+
+    fn cancel_all(&self, which: impl Fn(&Attachment) -> bool) {
+        let attachments = self
+            .replication
+            .iter()
+            .flat_map(|own| own.attachments.iter());
+        let lost = attachments.filter(|own| which(own)).map(|own| *own.key());
+        for consumer in Vec::from_iter(lost) {
+            self.cancelled(consumer);
+        }
+    }
+
     /// Attachments at this node are void: the link broke, or its leader changed.
     pub(crate) fn unsettle(&self, node: NodeId) {
         let Some(replication) = &self.replication else {
@@ -560,26 +596,20 @@ impl Node {
             let node = self.clone();
             tokio::spawn(async move { node.move_attachment(consumer).await });
         }
-        self.cancel_adrift(replication);
+        self.cancel_adrift();
         self.send_unsent();
     }
 
     /// Ends consumers of queues that went with their only node.
     // rabbitmq: consumers of a classic queue hear basic.cancel when its node goes down
-    fn cancel_adrift(&self, replication: &Replication) {
-        let is_lost = |own: &Attachment| {
+    fn cancel_adrift(&self) {
+        self.cancel_all(|own| {
             let lives_elsewhere = matches!(own.queue.lane, Lane::Away(_));
             let waited = own
                 .adrift_since
                 .is_some_and(|since| since.elapsed() > ADRIFT_MAX);
             waited && lives_elsewhere && self.is_gone(NodeId(own.queue.home.0))
-        };
-        let attachments = replication.attachments.iter();
-        let lost = attachments.filter(|own| is_lost(own));
-        let lost: Vec<ConsumerId> = lost.map(|own| *own.key()).collect();
-        for consumer in lost {
-            self.cancelled(consumer);
-        }
+        });
     }
 
     async fn move_attachment(&self, id: ConsumerId) {
@@ -711,7 +741,13 @@ impl Node {
                     let is_here = replication.are_at(replication.me(), &queue, settle.holder);
                     if is_here {
                         let mut after = After::default();
-                        queue.settle(self, settle.holder, &settle.entries, settle.how, &mut after);
+                        queue.settle_here(
+                            self,
+                            settle.holder,
+                            &settle.entries,
+                            settle.how,
+                            &mut after,
+                        );
                         self.carry_out(&queue, after);
                     }
                     is_here

@@ -224,6 +224,13 @@ impl Node {
                     .filter_map(|queue| self.queue(QueueId(queue)));
                 let route = Arc::new(Route::of(queues));
                 receipt.note_limited(&route);
+                if route.queues().count() < targets.iter().len()
+                    && targets
+                        .iter()
+                        .any(|queue| self.ended_empty.has(QueueId(queue)))
+                {
+                    receipt.refused.lock().push(place);
+                }
                 let message = NewMessage {
                     exchange: blob.exchange,
                     routing_key: blob.routing_key,

@@ -11,7 +11,7 @@ use broker_core::Refusal;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, QueueFault};
 use bytes::Bytes;
-use cluster::{CallNumbers, NodeId};
+use cluster::{CallNumbers, NodeId, Skill};
 use parking_lot::Mutex;
 use storage::Commitment;
 use tokio::sync::oneshot;
@@ -117,6 +117,12 @@ impl Node {
         replication.links.message(to, &bytes)
     }
 
+    pub(super) fn runs_errands(&self, node: NodeId) -> bool {
+        self.replication
+            .as_ref()
+            .is_some_and(|own| own.links.has(node, Skill::Errands))
+    }
+
     pub(super) async fn ask(&self, to: NodeId, queue: QueueId, call: Call) -> Option<Answer> {
         let patience = Duration::from_millis(REMOTE_CALL_MS_MAX);
         self.ask_within(to, queue, call, patience).await
@@ -130,6 +136,11 @@ impl Node {
         patience: Duration,
     ) -> Option<Answer> {
         let calls = &self.replication.as_ref()?.calls;
+        let call = match call {
+            Call::Declared | Call::EndIf { .. } if !self.runs_errands(to) => Call::Counts,
+            Call::AttachAs(attach, _) if !self.runs_errands(to) => Call::Attach(attach),
+            call => call,
+        };
         let number = calls.numbers.draw();
         let (answer, answered) = oneshot::channel();
         calls.waiting.lock().insert(number, (to, answer));
@@ -209,34 +220,6 @@ impl Node {
             sleep(pause).await;
             pause = (pause * 2).min(SEARCH_AFTER_MAX);
         }
-    }
-
-    /// Ready messages and consumers of a queue, wherever it is led.
-    pub(crate) async fn counts(&self, queue: &Queue) -> Result<(u64, u64), Refusal> {
-        if self.is_away(queue) {
-            match self.ask_place(queue, Call::Counts).await {
-                Ok(Some(Answer::Counts { ready, consumers })) => return Ok((ready, consumers)),
-                // What a follower knows may be old.
-                Err(CallError::Refused(refusal)) => return Err(refusal),
-                Ok(_) | Err(CallError::Fault(_)) => {}
-            }
-        }
-        Ok(queue.declared_counts())
-    }
-
-    /// As `counts`, but without patience: nothing when nobody answers at once.
-    pub(crate) async fn counts_soon(&self, queue: &Queue) -> (u64, u64) {
-        match self.place(queue) {
-            Place::At(node) if self.ask_soon_reaches(node) => {
-                self.counts(queue).await.unwrap_or_default()
-            }
-            _ => (0, 0),
-        }
-    }
-
-    fn ask_soon_reaches(&self, node: NodeId) -> bool {
-        let links = self.replication.as_ref().map(|own| &own.links);
-        links.is_some_and(|links| links.is_up(node))
     }
 
     /// Purges a queue, wherever it is led.

@@ -44,7 +44,7 @@ pub(super) fn install_metadata(
     node.metadata.restore(blob)?;
     node.metadata.ask_again();
     node.firehose.adjust(&node.metadata.read());
-    replication.nodes_changed(node);
+    replication.refresh_nodes(node);
     let left = declare_missing(node);
     let next = node.metadata.read().next_queue();
     node.heard_of_queues_below(next.0);

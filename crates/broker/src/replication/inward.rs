@@ -10,8 +10,10 @@ use std::time::Duration;
 use amqp::{Table, Value};
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnCause};
-use broker_core::{ConsumerTag, Refusal, UserName, VhostName};
+use broker_core::queue::{
+    Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnCause, TimedOut, TimeoutAction,
+};
+use broker_core::{ConsumerTag, UserName, VhostName};
 use bytes::Bytes;
 use cluster::{Acquaintance, NodeId, Service, Skill};
 use dashmap::DashMap;
@@ -20,7 +22,7 @@ use tokio::time::Instant;
 
 use super::Replication;
 use super::calls::Place;
-use super::wire::{self, Answer, Call, Wire, WireConsumer, WireFault, WireMessage};
+use super::wire::{self, Answer, Attach, Call, Wire, WireFault, WireMessage};
 use crate::clock;
 use crate::holder::Holder;
 
@@ -29,7 +31,6 @@ use crate::outbox::{OUTBOX_MARK, Outbox, Outgoing};
 use crate::queue::{After, Fetched, Queue};
 use crate::record::Blob;
 use crate::session::{GUEST_MECHANISM, SessionOptions, SessionShared};
-use crate::signals::Signal;
 
 /// How often other nodes hear, at most, what tenants with limits have open here.
 const TENANTS_EVERY: Duration = Duration::from_millis(250);
@@ -194,20 +195,23 @@ impl Node {
         }
     }
 
-    /// A guest kept a delivery for too long: its own node closes its channel.
-    pub(crate) fn guest_timed_out(&self, holder: &Holder, timeout_ms: u64) {
-        let Some(replication) = &self.replication else {
+    /// If it was a guest that kept deliveries for too long, its own node takes them back or closes its channel. To be called
+    /// before they are delivered again.
+    pub(crate) fn tell_late(&self, queue: QueueId, late: &TimedOut) {
+        let guests = self.replication.as_ref().map(|own| &own.inward.holders);
+        let Some(at) = guests.and_then(|all| Some(all.get(&late.holder)?.0)) else {
             return;
         };
-        let at = replication
-            .inward
-            .holders
-            .get(&holder.id)
-            .map(|guest| guest.0);
-        if let Some(at) = at {
-            let holder = holder.id.0;
-            self.say(at, &Wire::TimedOut { holder, timeout_ms });
-        }
+        let (holder, timeout_ms) = (late.holder.0, late.timeout_ms);
+        let word = match late.action != TimeoutAction::CloseChannel && self.runs_errands(at) {
+            true => Wire::Withdrawn {
+                queue: queue.0,
+                holder,
+                entries: late.entries.iter().map(|entry| entry.0).collect(),
+            },
+            false => Wire::TimedOut { holder, timeout_ms },
+        };
+        self.say(at, &word);
     }
 
     pub(super) fn guest(&self, from: NodeId, holder: u64, channel: u16) -> Option<Arc<Holder>> {
@@ -268,9 +272,12 @@ impl Node {
             return Answer::Fault(WireFault::NotHere);
         };
         match call {
-            Call::Counts => {
-                let (ready, consumers) = queue.declared_counts();
-                Answer::Counts { ready, consumers }
+            Call::Counts | Call::Declared | Call::EndIf { .. } => {
+                match super::errands::count(&queue, &call) {
+                    Some((ready, consumers)) => Answer::Counts { ready, consumers },
+                    // Whoever asks again soon hears that it is gone.
+                    None => Answer::Fault(WireFault::NotHere),
+                }
             }
             Call::Copy => self.answer_copy(queue.id.0),
             // These take their time, and are answered by others.
@@ -278,12 +285,10 @@ impl Node {
             // Asked again soon.
             Call::Get { .. } if self.calls_roll(queue.lane) => Answer::Fault(WireFault::NotHere),
             Call::Get { holder, no_ack } => self.guest_get(from, &queue, holder, no_ack),
-            Call::Attach {
-                holder,
-                channel,
-                consumer,
-                held,
-            } => self.guest_attach(from, &queue, (holder, channel), &consumer, &held),
+            Call::Attach(attach) => {
+                self.guest_attach(from, &queue, &attach, attach.consumer.id.to_string())
+            }
+            Call::AttachAs(attach, tag) => self.guest_attach(from, &queue, &attach, tag),
         }
     }
 
@@ -307,6 +312,7 @@ impl Node {
             return Answer::Fault(WireFault::NotHere);
         };
         let mut after = After::default();
+        queue.touch();
         let got = queue.get(self, &guest, no_ack, &mut after);
         self.carry_out(queue, after);
         match got {
@@ -335,11 +341,16 @@ impl Node {
         &self,
         from: NodeId,
         queue: &Arc<Queue>,
-        (holder, channel): (u64, u16),
-        consumer: &WireConsumer,
-        held: &[u64],
+        attach: &Attach,
+        tag: String,
     ) -> Answer {
-        let Some(guest) = self.guest(from, holder, channel) else {
+        let Attach {
+            holder,
+            channel,
+            consumer,
+            held,
+        } = attach;
+        let Some(guest) = self.guest(from, *holder, *channel) else {
             return Answer::Fault(WireFault::NotHere);
         };
         if queue.wants_first_mark(self).is_some() {
@@ -349,13 +360,13 @@ impl Node {
         let consumer = Consumer {
             id: ConsumerId(consumer.id),
             holder: guest.id,
-            tag: ConsumerTag::new(consumer.id.to_string()),
+            tag: ConsumerTag::new(tag),
             prefetch: consumer.prefetch,
             priority: consumer.priority,
             exclusive: consumer.exclusive,
             no_ack: consumer.no_ack,
             timeout_ms: consumer.timeout_ms,
-            cancel_notify: true,
+            cancel_notify: consumer.cancel_notify,
             paused: Pause::from_bits(consumer.paused),
         };
         let mut after = After::default();
@@ -401,7 +412,7 @@ impl Node {
                     let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
                     let mut after = After::default();
                     let how = how.settlement();
-                    queue.settle(self, HolderId(holder), &entries, how, &mut after);
+                    queue.settle_here(self, HolderId(holder), &entries, how, &mut after);
                     self.carry_out(&queue, after);
                 }
             }
@@ -445,8 +456,37 @@ impl Node {
             ),
             Wire::Cancelled { consumer } => self.cancelled(ConsumerId(consumer)),
             Wire::TimedOut { holder, timeout_ms } => self.close_late(HolderId(holder), timeout_ms),
+            Wire::Withdrawn {
+                queue,
+                holder,
+                entries,
+            } => {
+                let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
+                self.withdrawn(QueueId(queue), HolderId(holder), &entries);
+            }
+            Wire::Extend {
+                queue,
+                holder,
+                entry,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    queue.extend(self, HolderId(holder), EntryId(entry));
+                }
+            }
+            Wire::Reason {
+                queue,
+                holder,
+                entry,
+                reason,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    queue.note_reason(HolderId(holder), EntryId(entry), &reason);
+                }
+            }
+            Wire::Stay { queue } => self.led(queue).iter().for_each(|queue| queue.stay()),
             Wire::Renew => {
                 self.unsettle(from);
+                self.answer_anew(from);
                 // Its link has just come up: what it had answered before found no way.
                 self.give_up_published(from);
             }
@@ -526,23 +566,6 @@ impl Node {
             guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
         }
     }
-
-    /// A channel of this node kept a delivery of another node's queue for too long.
-    fn close_late(&self, holder: HolderId, timeout_ms: u64) {
-        for session in &self.sessions {
-            let channels = session.channels.lock();
-            let late = channels.iter().find(|channel| channel.id == holder);
-            if let Some(number) = late.map(|channel| channel.number) {
-                session.signals.send(Signal::CloseChannel {
-                    number,
-                    refusal: Refusal::DeliveryTimedOut {
-                        channel: number,
-                        timeout_ms,
-                    },
-                });
-            }
-        }
-    }
 }
 
 impl Service for Node {
@@ -576,6 +599,7 @@ impl Service for Node {
         }
         self.unsettle(node);
         self.say(node, &Wire::Renew);
+        self.answer_anew(node);
         self.tell_alarms(node);
         self.tell_maintenance(node);
     }

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use broker_core::metadata::QueueId;
+use broker_core::Refusal;
+use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId, QueueId};
 use cluster::{MemberChange, MemberError, NodeId, ReplicaGroup};
 use tokio::time::{Instant, sleep};
 
@@ -47,7 +48,7 @@ pub struct MemberView {
 }
 
 /// Why members or leader stay as they are.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, thiserror::Error)]
 pub enum MembersFault {
     /// The queue is gone or not replicated.
     #[error("the queue is not replicated")]
@@ -58,8 +59,11 @@ pub enum MembersFault {
     /// The group refuses.
     #[error(transparent)]
     Refused(#[from] MemberError),
+    /// It cannot be written down.
+    #[error(transparent)]
+    Metadata(#[from] Refusal),
     /// It may still come about.
-    #[error("the change was not done within {} s", CHANGE_TIME_MAX.as_secs())]
+    #[error("the change was not done within {} s; it goes on while a new member catches up", CHANGE_TIME_MAX.as_secs())]
     TimedOut,
 }
 
@@ -134,17 +138,17 @@ impl Broker {
         members
     }
 
-    /// Adds a node to the replica group of a queue, and waits until it counts. The queues of a group
+    /// Adds a node to a replica group, and waits until it counts. The queues of a group
     /// share its members.
     ///
     /// # Errors
     /// It cannot be done, or not in time.
-    pub async fn add_member(&self, queue: QueueId, node: u64) -> Result<(), MembersFault> {
+    pub async fn add_member(&self, number: u32, node: u64) -> Result<(), MembersFault> {
         if !self.is_up(NodeId(node)) {
             return Err(MembersFault::NodeNotRunning(node));
         }
         match self
-            .change_members(queue, MemberChange::Add(NodeId(node)))
+            .change_members(number, MemberChange::Add(NodeId(node)))
             .await
         {
             // rabbitmq: being in already is as good.
@@ -153,47 +157,49 @@ impl Broker {
         }
     }
 
-    /// Takes a node out of the replica group of a queue, dead or alive.
+    /// Takes a node out of a replica group, dead or alive.
     ///
     /// # Errors
     /// It cannot be done, or not in time.
-    pub async fn remove_member(&self, queue: QueueId, node: u64) -> Result<(), MembersFault> {
-        let group = self.replica_group(queue)?;
+    pub async fn remove_member(&self, number: u32, node: u64) -> Result<(), MembersFault> {
+        let group = self.replica_group(number)?;
         let status = group.status();
         // The others would be without a leader for an election's time.
         let mut others = status.members.iter().map(|member| member.0);
         let next = others.find(|other| *other != node && self.is_up(NodeId(*other)));
         if let Some(next) = next.filter(|_| status.leader == Some(NodeId(node))) {
-            self.transfer_leader(queue, next).await?;
+            self.transfer_leader(number, next).await?;
         }
-        self.change_members(queue, MemberChange::Remove(NodeId(node)))
+        self.change_members(number, MemberChange::Remove(NodeId(node)))
             .await
     }
 
-    async fn change_members(
-        &self,
-        queue: QueueId,
-        change: MemberChange,
-    ) -> Result<(), MembersFault> {
-        let group = self.replica_group(queue)?;
-        group.change_members(change)?;
+    async fn change_members(&self, number: u32, change: MemberChange) -> Result<(), MembersFault> {
+        let group = self.replica_group(number)?;
         let (node, wanted) = match change {
             MemberChange::Add(node) => (node, true),
             MemberChange::Remove(node) => (node, false),
         };
+        let decision = MetadataChange::SetMember {
+            group: number,
+            node: CoreNodeId(node.0),
+            is_wanted: wanted,
+        };
+        self.apply(&decision).await?;
+        group.change_members(change)?;
         let end = Instant::now() + CHANGE_TIME_MAX;
         until(end, || group.status().members.contains(&node) == wanted).await
     }
 
-    /// Lets another member lead the replica group of a queue.
+    /// Lets another member lead a replica group.
     ///
     /// # Errors
     /// It cannot be done, or not in time.
-    pub async fn transfer_leader(&self, queue: QueueId, to: u64) -> Result<(), MembersFault> {
+    pub async fn transfer_leader(&self, number: u32, to: u64) -> Result<(), MembersFault> {
         if !self.is_up(NodeId(to)) {
             return Err(MembersFault::NodeNotRunning(to));
         }
-        let group = self.replica_group(queue)?;
+        let group = self.replica_group(number)?;
         let to = NodeId(to);
         let end = Instant::now() + CHANGE_TIME_MAX;
         // A member whose log ends earlier is not elected; by the next time it has caught up.
@@ -209,18 +215,13 @@ impl Broker {
 
     fn replica_group(
         &self,
-        queue: QueueId,
+        number: u32,
     ) -> Result<std::sync::Arc<cluster::RaftGroup<crate::apply::QueueGroup>>, MembersFault> {
-        let queue = self.node().queue(queue);
-        let lane = queue.map(|queue| queue.lane);
         let replication = self.node().replication.as_ref();
-        match (lane, replication) {
-            (Some(Lane::Group(group)), Some(replication)) => replication
-                .group(group)
-                .cloned()
-                .ok_or(MembersFault::NotReplicated),
-            _ => Err(MembersFault::NotReplicated),
-        }
+        replication
+            .and_then(|own| own.group(number))
+            .cloned()
+            .ok_or(MembersFault::NotReplicated)
     }
 }
 

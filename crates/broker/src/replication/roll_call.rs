@@ -131,6 +131,28 @@ impl Node {
         }
     }
 
+    /// The link to this node is new. What was said over the old one may be lost, and it has taken back what clients of
+    /// this node had in hand: it hears all that a new leader would.
+    pub(super) fn answer_anew(&self, node: NodeId) {
+        let Some(replication) = self
+            .replication
+            .as_ref()
+            .filter(|own| own.links.has(node, Skill::RollCalls))
+        else {
+            return;
+        };
+        for group in (1..=self.options.groups).filter(|group| self.leader_of(*group) == Some(node))
+        {
+            replication
+                .unanswered
+                .0
+                .lock()
+                .entry(group)
+                .and_modify(|(_, begun)| *begun = false)
+                .or_insert((node, false));
+        }
+    }
+
     /// Answers roll calls as far as consumers are where they belong.
     pub(super) fn answer_roll_calls(&self) {
         let Some(replication) = &self.replication else {

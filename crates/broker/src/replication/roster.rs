@@ -14,7 +14,6 @@ use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
 use cluster::{Acquaintance, GroupStatus, MemberChange, NodeId, ReplicaGroup, Skill, TcpTransport};
 use parking_lot::{Mutex, RwLock};
-use tokio::time::Instant;
 
 use super::{ClusterMember, Replication};
 use crate::broker::Broker;
@@ -24,9 +23,6 @@ use crate::node::Node;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Looks for a node at one address before it is looked for at another.
 const LOOKS_AT_ONE_PLACE: u64 = 2;
-/// How long after a node joined or was forgotten groups with too few members look for another one. Later
-/// they leave it to the operator, who may want it so.
-const GROW_FOR: Duration = Duration::from_secs(600);
 
 /// The nodes of the cluster as this node knows them.
 pub(super) struct Nodes {
@@ -34,8 +30,7 @@ pub(super) struct Nodes {
     known: RwLock<BTreeMap<NodeId, String>>,
     forgotten: RwLock<BTreeSet<NodeId>>,
     transport: OnceLock<Arc<TcpTransport>>,
-    /// Until then groups with too few members look for others.
-    grows_until: Mutex<Option<Instant>>,
+
     /// Whether nobody is listened to: this node goes on alone, and has not forgotten the others yet.
     deaf: AtomicBool,
     /// Whether this node is not in yet: it listens to whoever has the secret, and learns where they are.
@@ -55,7 +50,7 @@ impl Nodes {
             known: RwLock::new(known.collect()),
             forgotten: RwLock::default(),
             transport: OnceLock::new(),
-            grows_until: Mutex::default(),
+
             deaf: AtomicBool::new(alone),
             waiting: AtomicBool::new(!alone),
             joining: Mutex::default(),
@@ -169,8 +164,8 @@ pub(super) async fn forget_others(node: Weak<Node>) {
 }
 
 impl Replication {
-    /// Takes over what the metadata says about nodes. Answers whether there are others than before.
-    pub(crate) fn refresh_nodes(&self, node: &Node) -> bool {
+    /// Takes over what the metadata says about nodes.
+    pub(crate) fn refresh_nodes(&self, node: &Node) {
         let metadata = node.metadata.read();
         let roster = metadata.roster();
         let configured = self.options.members.iter();
@@ -190,7 +185,7 @@ impl Replication {
         drop(known);
         let gone = before.keys().filter(|node| !nodes.contains_key(node));
         let gone: Vec<NodeId> = gone.copied().collect();
-        let changed = !before.keys().eq(nodes.keys());
+
         let forgotten = before.keys().chain(nodes.keys()).copied();
         let forgotten = forgotten.filter(|node| roster.has_forgotten(CoreNodeId(node.0)));
         self.nodes.forgotten.write().extend(forgotten);
@@ -209,15 +204,6 @@ impl Replication {
                 transport.leave(node);
             }
         }
-        changed
-    }
-
-    /// A node joined or was forgotten.
-    pub(crate) fn nodes_changed(&self, node: &Node) {
-        if !self.refresh_nodes(node) {
-            return;
-        }
-        *self.nodes.grows_until.lock() = Some(Instant::now() + GROW_FOR);
     }
 
     pub(crate) fn acquaintance(&self, node: NodeId) -> Acquaintance {
@@ -274,8 +260,7 @@ impl Replication {
     /// Asks to be let in, or changes the members of groups that this node leads, if that is due.
     fn tend_nodes(&self, node: &Node) {
         self.look_for_moved();
-        let grows_until = *self.nodes.grows_until.lock();
-        let grows = grows_until.is_some_and(|until| Instant::now() < until);
+
         let Some(metadata) = self.metadata() else {
             return;
         };
@@ -296,7 +281,14 @@ impl Replication {
         if status.leader == Some(self.me()) {
             self.write_down_founders(node);
             // Every node is a member of this one.
-            self.change_if_due("metadata", &**metadata, &status, nodes.len(), |_| 0);
+            self.change_if_due(
+                "metadata",
+                &**metadata,
+                &status,
+                nodes.len(),
+                |_| true,
+                |_| 0,
+            );
         }
         let groups: Vec<GroupStatus> = self.groups().map(|group| group.status()).collect();
         let load = |node: NodeId| {
@@ -305,8 +297,16 @@ impl Replication {
         };
         for ((number, group), status) in (1..).zip(self.groups()).zip(&groups) {
             if status.leader == Some(self.me()) {
-                let size = if grows { self.options.group_size } else { 0 };
-                self.change_if_due(&format!("group {number}"), &**group, status, size, load);
+                let is_wanted = |other: NodeId| {
+                    node.is_up_to_date()
+                        && node
+                            .metadata
+                            .read()
+                            .roster()
+                            .may_take_in(number, CoreNodeId(other.0))
+                };
+                let (what, size) = (format!("group {number}"), self.options.group_size);
+                self.change_if_due(&what, &**group, status, size, is_wanted, load);
             }
         }
     }
@@ -345,11 +345,12 @@ impl Replication {
         group: &dyn ReplicaGroup<C>,
         status: &GroupStatus,
         size: usize,
+        is_wanted: impl Fn(NodeId) -> bool,
         load: impl Fn(NodeId) -> usize,
     ) {
         let nodes = self.nodes.numbers();
-        let is_up = |node: NodeId| self.links.is_up(node);
-        let Some(change) = next_change(status, &nodes, size, is_up, load) else {
+        let may_join = |node: NodeId| self.links.is_up(node) && is_wanted(node);
+        let Some(change) = next_change(status, &nodes, size, may_join, load) else {
             return;
         };
         tracing::info!(

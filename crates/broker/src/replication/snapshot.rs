@@ -103,6 +103,7 @@ impl SnapshotMachine for QueueGroup {
         }
         let mut out = Outgoing::default();
         for queue in node.queues_of(self.stream()) {
+            queue.mark_again(&node);
             let mut from = 0;
             loop {
                 let slice = slice_of(&queue, from);

@@ -122,6 +122,11 @@ impl Replication {
 }
 
 impl Node {
+    /// Whether it knows every change that was answered anywhere.
+    pub(crate) fn is_up_to_date(&self) -> bool {
+        !self.is_catching_up() && !self.is_cut_off()
+    }
+
     /// Whether what clients have asked by now must wait for [`Node::caught_up`]. Never so without other nodes.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.replication.as_ref().is_some_and(|replication| {

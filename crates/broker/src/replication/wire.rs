@@ -95,16 +95,20 @@ pub(super) enum Answer {
     Told(Bytes),
 }
 
+/// A consumer with its channel, and the deliveries that it has in hand already.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Attach {
+    pub(super) holder: u64,
+    pub(super) channel: u16,
+    pub(super) consumer: WireConsumer,
+    pub(super) held: Vec<u64>,
+}
+
 /// What is asked of the node that decides in a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Call {
-    /// Adds a consumer; `held` are deliveries that it has in hand already.
-    Attach {
-        holder: u64,
-        channel: u16,
-        consumer: WireConsumer,
-        held: Vec<u64>,
-    },
+    /// Adds a consumer, which goes by its number.
+    Attach(Attach),
     Counts,
     Purge,
     Get {
@@ -115,6 +119,16 @@ pub(super) enum Call {
     Copy,
     /// Asked of the node's informant, about no queue.
     Tell(Bytes),
+    // From here on known to programs that run errands.
+    /// Adds a consumer with the tag that its client knows.
+    AttachAs(Attach, String),
+    /// As `Counts`, and the queue is declared again: it is in use.
+    Declared,
+    /// As `Counts`, and it is about to be deleted if these conditions hold.
+    EndIf {
+        unused: bool,
+        empty: bool,
+    },
 }
 
 /// A message between nodes.
@@ -264,6 +278,30 @@ pub(super) enum Wire {
     Excused {
         index: u64,
         nodes: Vec<u64>,
+    },
+    // From here on known to programs that run errands.
+    /// To the channel's node: these deliveries were late, and are back in their queue.
+    Withdrawn {
+        queue: u64,
+        holder: u64,
+        entries: Vec<u64>,
+    },
+    /// The timeout of a delivery begins anew.
+    Extend {
+        queue: u64,
+        holder: u64,
+        entry: u64,
+    },
+    /// The application's reason for what it is about to do with a delivery.
+    Reason {
+        queue: u64,
+        holder: u64,
+        entry: u64,
+        reason: String,
+    },
+    /// The deletion was refused.
+    Stay {
+        queue: u64,
     },
 }
 

@@ -21,7 +21,7 @@ use crate::group::NodeId;
 const MAGIC: [u8; 4] = *b"SLMQ";
 /// Versions of the frames that this program speaks. A rolling upgrade needs each program to speak the
 /// newest version of the one before: `max` grows first, `min` follows a release later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 8 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 9 };
 
 /// What programs have learnt since the first version of the frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +44,8 @@ pub enum Skill {
     Terms,
     /// The end of a snapshot may be said again while it is installed.
     Reminders,
+    /// Leaders hear of declarations, conditional deletions and words on deliveries, and tell which deliveries they took back.
+    Errands,
 }
 
 impl Skill {
@@ -57,6 +59,7 @@ impl Skill {
             Self::Leaves => 6,
             Self::Excuses | Self::Partings => 7,
             Self::Terms | Self::Reminders => 8,
+            Self::Errands => 9,
         }
     }
 }

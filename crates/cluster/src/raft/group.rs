@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use openraft::{ChangeMembers, Config, ServerState, SnapshotPolicy};
+use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::{Mutex, RwLock};
 use storage::StreamId;
 use tokio::sync::mpsc;
@@ -26,7 +26,7 @@ use super::forwarding::{Forwarded, Held, Step};
 use super::hand_over::Leave;
 use super::log::{LogDisk, LogNotes, RaftLog};
 use super::network::{Network, Sending};
-use super::newcomer::Newcomer;
+use super::newcomer::{Founding, Newcomer};
 use super::outside::{Believed, Outside};
 use super::replay::ReplayedLog;
 use super::types::Raft;
@@ -66,14 +66,15 @@ pub enum Beginning<'a> {
     /// With the members that the log names. A group that nobody knows yet begins with these, which must
     /// be the same on each of them.
     With(&'a [NodeId]),
+    /// The same, but the group begins with this node only if that other one did.
+    After(&'a Founding, &'a [NodeId]),
     /// The other members are gone for good, and this node goes on without them. Loses what only they had.
     Alone,
 }
 
 /// How long the leader may take to say what became of a batch.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
-/// How long a new member may take to catch up before others may be tried.
-const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
+
 /// Entries that stay in memory, beyond the journal, for a member that is being sent a snapshot.
 const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 /// How often a group looks whether anything has changed that nobody tells it.
@@ -108,7 +109,7 @@ pub(super) struct Shared<M: SnapshotMachine> {
     pub(super) leave: Leave,
     followers: Followers,
     /// Whether a change of the members is under way: one at a time.
-    changing_members: AtomicBool,
+    pub(super) changing_members: AtomicBool,
     pub(super) in_flight: AtomicUsize,
     pub(super) applied_index: AtomicU64,
     /// Machine index up to which the machine's checkpoints go.
@@ -150,9 +151,10 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         beginning: Beginning<'_>,
     ) -> Result<Arc<Self>, String> {
         let here = [links.node()];
-        let members = match beginning {
-            Beginning::With(members) => members,
-            Beginning::Alone => &here,
+        let (members, after) = match beginning {
+            Beginning::With(members) => (members, None),
+            Beginning::After(founding, members) => (members, Some(founding.clone())),
+            Beginning::Alone => (&here[..], None),
         };
         let stream = replayed.stream();
         let covered = replayed.covered();
@@ -163,8 +165,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             let alone = alone::stand_alone(&log, links.node()).await;
             alone.map_err(|error| error.to_string())?;
         }
-        let is_member = members.contains(&links.node());
-        let remembers_nothing = is_member && members.len() > 1 && log.is_blank();
+        let remembers_nothing = log.is_blank() && !log.is_behind();
         let newcomer = Newcomer::new(remembers_nothing, log.is_behind(), members);
         let shared = Arc::new_cyclic(|this| Shared {
             this: Weak::clone(this),
@@ -201,11 +202,22 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         let inbound: Weak<Shared<M>> = Arc::downgrade(&shared);
         links.register(stream, inbound);
         if remembers_nothing {
-            tokio::spawn(Arc::clone(&shared).find_part(raft, members.to_vec()));
-        } else {
+            tokio::spawn(Arc::clone(&shared).find_part(raft, members.to_vec(), after));
+        } else if !shared.newcomer.is_behind() {
             shared.begin(&raft, members).await?;
         }
         Ok(Arc::new(Self { shared }))
+    }
+
+    /// See [`Beginning::After`].
+    pub fn founding(&self) -> &Founding {
+        &self.shared.newcomer.founding
+    }
+
+    /// Whether the group has begun, as far as that is up to this node. Before, it needs every one of its members.
+    pub fn has_begun(&self) -> bool {
+        let newcomer = &self.shared.newcomer;
+        newcomer.is_behind() || newcomer.may_vote() && self.shared.log.last_index() > 0
     }
 
     /// The machine of the group.
@@ -455,37 +467,6 @@ impl<M: SnapshotMachine> Shared<M> {
             _ => known,
         }
     }
-
-    /// Changes the members, as the leader.
-    pub(super) fn set_members(self: &Arc<Self>, members: BTreeSet<u64>) {
-        let (Some(raft), this) = (self.raft(), Arc::clone(self)) else {
-            return;
-        };
-        if self.changing_members.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        self.links.runtime().spawn(async move {
-            if let Err(error) = this.replace_members(&raft, members).await {
-                tracing::warn!(stream = %this.stream, error, "the members stay as they are");
-            }
-            this.changing_members.store(false, Ordering::Release);
-        });
-    }
-
-    async fn replace_members(&self, raft: &Raft, members: BTreeSet<u64>) -> Result<(), String> {
-        let present = self.members();
-        for node in members.difference(&present) {
-            let adding = raft.add_learner(*node, openraft::EmptyNode {}, true);
-            // It has to catch up, and may be gone meanwhile.
-            match tokio::time::timeout(CATCH_UP_TIME_MAX, adding).await {
-                Ok(added) => added.map_err(|error| error.to_string())?,
-                Err(_) => return Err(format!("node {node} does not catch up")),
-            };
-        }
-        let change = ChangeMembers::ReplaceAllVoters(members);
-        let changed = raft.change_membership(change, false).await;
-        changed.map(|_| ()).map_err(|error| error.to_string())
-    }
 }
 
 /// Hands commands to openraft in the order in which they were proposed.
@@ -535,6 +516,7 @@ async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, raft: Raft) {
                 .replaced(last_leader, leader, Instant::now());
             last_leader = leader;
         }
+        shared.finish_change(&raft);
         shared.give_up_replaced();
         // The answer may have been lost on its way.
         shared.give_up(|batch| batch.since.elapsed() > ANSWER_TIME_MAX);

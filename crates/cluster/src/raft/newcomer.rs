@@ -10,6 +10,9 @@
 //! that is not there may have what the others lost. Whoever is the last to find that out sees the others
 //! at work already. It takes part at once if one of them has begun with it as it is: each start without a
 //! memory is a *life* with a number of its own.
+//!
+//! Nodes that come to a running cluster may be told to be all members of a group, and find each other blank. So only
+//! *founders* begin one: those that began the group of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -19,6 +22,7 @@ use std::time::Duration;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::group::Shared;
@@ -38,6 +42,13 @@ const TOLD_AFTER: Duration = Duration::from_secs(10);
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
 /// How long a word of its former life may be under way to the leader.
 const FORMER_LIFE: Duration = Duration::from_secs(5);
+
+/// How long a node that is told of nobody else waits to be dialled by others, who may remember it.
+const LISTEN_FOR: Duration = Duration::from_millis(2_500);
+
+/// Whether a node is among those that began a group, once it has found out.
+#[derive(Debug, Clone, Default)]
+pub struct Founding(Arc<SetOnce<bool>>);
 
 /// What a member remembers.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -64,6 +75,8 @@ struct Recalled {
     company: Company,
     /// The members as it knows them; none if it does not say.
     members: BTreeSet<u64>,
+    /// The lives that the group began with, as far as it knows.
+    lives: BTreeMap<u64, u64>,
 }
 
 /// Whether those who did not answer are members no more: each answer names the members, and all that are named have
@@ -123,8 +136,9 @@ pub(super) struct Newcomer {
     life: u64,
     /// Members that were blank when they were heard of, and their lives.
     blank: Mutex<BTreeMap<NodeId, u64>>,
-    /// Those that this member began the group with.
+    /// Those that this member, or one that it joined, began the group with.
     company: OnceLock<BTreeMap<NodeId, u64>>,
+    pub(super) founding: Founding,
 }
 
 impl Newcomer {
@@ -142,6 +156,9 @@ impl Newcomer {
             life: rand::random_range(UNKNOWN_LIFE + 1..=u64::MAX),
             blank: Mutex::default(),
             company: OnceLock::new(),
+            founding: Founding(Arc::new(SetOnce::new_with(
+                (part != Part::Asking).then_some(part == Part::Full),
+            ))),
         }
     }
 
@@ -190,26 +207,43 @@ impl Newcomer {
 
     fn set(&self, part: Part) {
         self.part.store(part as u8, Ordering::Release);
+        // The first finding counts.
+        let _ = self.founding.0.set(part == Part::Full);
     }
 }
 
 impl<M: SnapshotMachine> Shared<M> {
     /// Finds out whether this member begins a group or comes back to one, and lets it take part
     /// accordingly.
-    pub(super) async fn find_part(self: Arc<Self>, raft: Raft, members: Vec<NodeId>) {
+    pub(super) async fn find_part(
+        self: Arc<Self>,
+        raft: Raft,
+        members: Vec<NodeId>,
+        after: Option<Founding>,
+    ) {
         let others: BTreeSet<NodeId> = members
             .iter()
             .copied()
             .filter(|node| *node != self.links.node())
             .collect();
+        if !members.contains(&self.links.node()) || !self.may_begin(others.is_empty(), after).await
+        {
+            return self
+                .fall_behind("the group does not begin with this node")
+                .await;
+        }
         let mut told = false;
         while !self.closed.load(Ordering::Acquire) {
             let question = question_of_blank(self.newcomer.life);
             let answers = self.recall(others.iter().copied(), &question).await;
             let here = self.links.node();
-            let has_begun = answers.iter().any(|answer| answer.company.began_with_asker);
+            let begun = answers
+                .iter()
+                .find(|answer| answer.company.began_with_asker);
             let mut memories = answers.iter().map(|answer| answer.memory);
-            if !has_begun && memories.any(|memory| memory.tells_of_life_of(here)) {
+            let is_at_work = self.outside.leader(0).is_some()
+                || memories.any(|memory| memory.tells_of_life_of(here));
+            if begun.is_none() && is_at_work {
                 self.fall_behind("this member begins with nothing, the others do not")
                     .await;
                 return;
@@ -217,7 +251,10 @@ impl<M: SnapshotMachine> Shared<M> {
             for answer in &answers {
                 self.newcomer.heard_blank(answer.from, answer.company.life);
             }
-            if has_begun {
+            if let Some(Recalled { lives, .. }) = begun {
+                // The last one may hear this member only.
+                let lives = lives.iter().map(|(node, life)| (NodeId(*node), *life));
+                self.newcomer.company.get_or_init(|| lives.collect());
                 // Whoever leads, or will, has the first entries.
                 self.newcomer.set(Part::Full);
                 return;
@@ -239,6 +276,23 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
+    /// Whether this node may begin the group, if it finds all of its members blank.
+    async fn may_begin(&self, is_only_member: bool, after: Option<Founding>) -> bool {
+        let is_founder = match after {
+            Some(founding) => *founding.0.wait().await,
+            None => !is_only_member,
+        };
+        if is_founder || !is_only_member {
+            return is_founder;
+        }
+        // No member can tell it, but the group may have grown since it began here.
+        sleep(LISTEN_FOR).await;
+        let answers = self.recall(self.links.other_nodes().into_iter(), &[]).await;
+        !answers
+            .iter()
+            .any(|answer| answer.memory.tells_of_life_of(self.links.node()))
+    }
+
     pub(super) async fn fall_behind(&self, why: &str) {
         self.newcomer.set(Part::Behind);
         tracing::info!(stream = %self.stream, "{why}: it votes once it has caught up");
@@ -254,7 +308,13 @@ impl<M: SnapshotMachine> Shared<M> {
             vote: self.log.vote(),
         };
         let company = self.newcomer.heard_question(from, &frame.body);
-        self.reply(from, frame.number, &(memory, company, self.members()));
+        let lives = self.newcomer.company.get().into_iter().flatten();
+        let lives = BTreeMap::from_iter(lives.map(|(node, life)| (node.0, *life)));
+        self.reply(
+            from,
+            frame.number,
+            &(memory, company, self.members(), lives),
+        );
     }
 
     /// What these members remember, as far as they answer.
@@ -265,12 +325,14 @@ impl<M: SnapshotMachine> Shared<M> {
             let (memory, rest) = postcard::take_from_bytes(&answer).ok()?;
             // Those of earlier releases say less.
             let (company, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let members = postcard::from_bytes(rest).unwrap_or_default();
+            let (members, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let lives = postcard::from_bytes(rest).unwrap_or_default();
             Some(Recalled {
                 from,
                 memory,
                 company,
                 members,
+                lives,
             })
         });
         let answers = futures::future::join_all(asking).await;
@@ -330,12 +392,28 @@ impl<M: SnapshotMachine> Shared<M> {
     async fn recall_all(&self) -> Option<Vec<Memory>> {
         let here = self.links.node();
         let mut others: BTreeSet<NodeId> = self.members().into_iter().map(NodeId).collect();
-        if others.is_empty() {
+        let goes_by_hearsay = others.is_empty();
+        if goes_by_hearsay {
             // It has not even the first entry, and perhaps nobody leads who could send it.
             others.clone_from(&self.newcomer.told_members);
         }
         others.remove(&here);
-        let answers = self.recall(others.iter().copied(), &[]).await;
+        if others.is_empty() {
+            // It began the group alone.
+            others.extend(self.links.other_nodes());
+        }
+        let mut answers = self.recall(others.iter().copied(), &[]).await;
+        if goes_by_hearsay {
+            // Members may be others by now than it was told.
+            let named = answers
+                .iter()
+                .flat_map(|answer| &answer.members)
+                .copied()
+                .map(NodeId);
+            let further =
+                Vec::from_iter(named.filter(|node| *node != here && others.insert(*node)));
+            answers.extend(self.recall(further.into_iter(), &[]).await);
+        }
         let all = !others.is_empty() && answers.len() == others.len();
         // One that was removed may be gone for good, and the entry that says so is not taken in before this holds.
         let all = all || are_all_members(&answers, here);

@@ -212,11 +212,18 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
             ..Health::ok()
         });
     };
-    let needs_this = |group: &GroupView| {
-        let others = group.online.iter().filter(|node| **node != here).count();
-        group.members.contains(&here) && others * 2 <= group.members.len()
-    };
-    let queues = quorum_queues(&api, |_| true, needs_this);
+    let mut critical = Vec::new();
+    for (group, record) in super::quorum::one_of_each_group(&api) {
+        let members = api.broker().members_of(record.id).await;
+        // One that is still catching up elects nobody.
+        let others = members
+            .iter()
+            .filter(|member| member.node != here && member.copy.is_some_and(|copy| copy.votes));
+        if members.iter().any(|member| member.node == here) && others.count() * 2 <= members.len() {
+            critical.push(group);
+        }
+    }
+    let queues = quorum_queues(&api, |_| true, |view| critical.contains(&view.group));
     answer(match queues.is_empty() {
         true => Health::ok(),
         false => Health {

@@ -241,17 +241,16 @@ async fn delete(
     let record = find(&api, &caller, &vhost, &queue)?;
     let operation = Operation::QueueDelete { queue: &queue };
     caller.permit(&api.broker().metadata(), &vhost, &operation)?;
-    let counts = api.broker().queue_counts(record.id).unwrap_or_default();
     let deletion = QueueDeletion {
         vhost,
         queue: record.name.clone(),
         connection: None,
         if_unused: query.is_true("if-unused"),
         if_empty: query.is_true("if-empty"),
-        consumers: counts.consumers,
-        ready: counts.ready,
+        consumers: 0,
+        ready: 0,
     };
-    api.apply(MetadataChange::DeleteQueue(deletion)).await?;
+    api.broker().delete_queue(record.id, deletion).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -3,12 +3,15 @@
 //! The paths are RabbitMQ's, but for the leader of one queue, which has none there. Queues share
 //! groups: what changes one queue's members changes those of its whole group.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker::observe::{LogView, MemberView, MembersFault};
 use broker_core::VhostName;
-use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
 use futures::future::join_all;
 use management_api::Health;
@@ -155,6 +158,11 @@ fn node_of(api: &Api, body: &Body) -> Result<u64> {
     node(api, body.text("node")?.unwrap_or_default())
 }
 
+fn group_of(api: &Api, record: &QueueRecord) -> Result<u32> {
+    let group = api.broker().group_of(record.id).map(|view| view.group);
+    group.ok_or_else(|| ApiError::bad_request(MembersFault::NotReplicated.to_string()))
+}
+
 fn outcome(done: Result<(), MembersFault>, status: StatusCode) -> Result<StatusCode> {
     match done {
         Ok(()) => Ok(status),
@@ -173,7 +181,10 @@ async fn add_member(
         return Ok(StatusCode::NO_CONTENT);
     }
     let node = node_of(&api, &body)?;
-    let done = api.broker().add_member(record.id, node).await;
+    let done = api
+        .broker()
+        .add_member(group_of(&api, &record)?, node)
+        .await;
     outcome(done, StatusCode::CREATED)
 }
 
@@ -185,7 +196,10 @@ async fn remove_member(
 ) -> Result<StatusCode> {
     let record = find_quorum(&api, &caller, vhost, &queue)?;
     let node = node_of(&api, &body)?;
-    let done = api.broker().remove_member(record.id, node).await;
+    let done = api
+        .broker()
+        .remove_member(group_of(&api, &record)?, node)
+        .await;
     outcome(done, StatusCode::NO_CONTENT)
 }
 
@@ -197,25 +211,31 @@ async fn transfer_leader(
 ) -> Result<StatusCode> {
     let record = find_quorum(&api, &caller, vhost, &queue)?;
     let node = node_of(&api, &body)?;
-    let done = api.broker().transfer_leader(record.id, node).await;
+    let done = api
+        .broker()
+        .transfer_leader(group_of(&api, &record)?, node)
+        .await;
     outcome(done, StatusCode::NO_CONTENT)
 }
 
-/// One queue of each replica group, with its name: its members are those of all the others.
-fn one_of_each_group(api: &Api) -> Vec<(QueueId, String, String)> {
-    let metadata = api.broker().metadata();
-    let mut groups = std::collections::BTreeMap::new();
-    for record in metadata.queues() {
-        if record.kind == QueueKind::Quorum {
-            groups
-                .entry(record.group)
-                .or_insert_with(|| (record.id, record.vhost.to_string(), record.name.to_string()));
-        }
+/// One queue of each replica group that has any, by the group's number: its members are those of all the others.
+pub(super) fn one_of_each_group(api: &Api) -> BTreeMap<u32, Arc<QueueRecord>> {
+    let mut firsts = BTreeMap::new();
+    for record in api
+        .broker()
+        .metadata()
+        .queues()
+        .filter(|record| record.kind == QueueKind::Quorum)
+    {
+        firsts.entry(record.group).or_insert_with(|| record.clone());
     }
-    groups.into_values().collect()
+    let numbered = firsts
+        .into_values()
+        .filter_map(|record| Some((group_of(api, &record).ok()?, record)));
+    numbered.collect()
 }
 
-/// Makes a node a member of every group that has queues, or of those with an even number of members.
+/// Makes a node a member of every group, or of those with an even number of members.
 async fn grow(
     _: Administrator,
     Path(name): Path<String>,
@@ -229,20 +249,19 @@ async fn grow(
     let even_only = body.text("strategy")? == Some("even");
     let broker = api.broker();
     // Side by side: each group waits for a member to catch up.
-    let growing = one_of_each_group(&api)
-        .into_iter()
-        .map(|(queue, vhost, name)| async move {
-            let members = broker.members_of(queue).await;
-            let is_in = members.iter().any(|member| member.node == node);
-            if is_in || (even_only && members.len() % 2 == 1) {
-                return None;
-            }
-            let done = broker.add_member(queue, node).await;
-            let size = members.len() + usize::from(done.is_ok());
-            Some(result(&vhost, &name, size, done))
-        });
-    let results = join_all(growing).await.into_iter().flatten();
-    Ok(axum::Json(results.collect()))
+    let mut groups = broker.queue_groups();
+    groups.retain(|view| {
+        !view.members.contains(&node) && (!even_only || view.members.len() % 2 == 0)
+    });
+    let growing = groups.into_iter().map(|view| async move {
+        let done = broker.add_member(view.group, node).await;
+        (
+            view.group,
+            view.members.len() + usize::from(done.is_ok()),
+            done,
+        )
+    });
+    Ok(results(&api, join_all(growing).await))
 }
 
 /// Takes a node out of every group.
@@ -254,27 +273,32 @@ async fn shrink(
     let node = node(&api, &name)?;
     let broker = api.broker();
     // Side by side: a group that the node leads elects another leader first.
-    let shrinking = one_of_each_group(&api)
-        .into_iter()
-        .map(|(queue, vhost, name)| async move {
-            let members = broker.members_of(queue).await;
-            if !members.iter().any(|member| member.node == node) {
-                return None;
-            }
-            let done = broker.remove_member(queue, node).await;
-            let size = members.len() - usize::from(done.is_ok());
-            Some(result(&vhost, &name, size, done))
-        });
-    let results = join_all(shrinking).await.into_iter().flatten();
-    Ok(axum::Json(results.collect()))
+    let mut groups = broker.queue_groups();
+    groups.retain(|view| view.members.contains(&node));
+    let shrinking = groups.into_iter().map(|view| async move {
+        let done = broker.remove_member(view.group, node).await;
+        (
+            view.group,
+            view.members.len() - usize::from(done.is_ok()),
+            done,
+        )
+    });
+    Ok(results(&api, join_all(shrinking).await))
 }
 
-fn result(vhost: &str, queue: &str, size: usize, done: Result<(), MembersFault>) -> Value {
-    let said = match done {
-        Ok(()) => "ok".to_owned(),
-        Err(fault) => fault.to_string(),
-    };
-    json!({"vhost": vhost, "name": queue, "size": size, "result": said})
+/// Of groups with their sizes. Each goes by the name of one of its queues; one that has none is told if it failed.
+fn results(api: &Api, changed: Vec<(u32, usize, Result<(), MembersFault>)>) -> axum::Json<Value> {
+    let queues = one_of_each_group(api);
+    let shown = changed.into_iter().filter_map(|(group, size, done)| {
+        let (vhost, name) = match queues.get(&group) {
+            Some(record) => (record.vhost.to_string(), record.name.to_string()),
+            None if done.is_ok() => return None,
+            None => (String::new(), format!("(group {group})")),
+        };
+        let said = done.map_or_else(|fault| fault.to_string(), |()| "ok".to_owned());
+        Some(json!({"vhost": vhost, "name": name, "size": size, "result": said}))
+    });
+    axum::Json(shown.collect())
 }
 
 async fn rebalance(_: Administrator, State(api): State<Api>) -> StatusCode {

@@ -1,0 +1,87 @@
+//! A leader changes the members of its group, one change at a time.
+//!
+//! A new member counts for the majority only once it has caught up: else nothing might be committed until then. Must not
+//! know why members change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::{ChangeMembers, EmptyNode};
+use tokio::time::{Instant, sleep};
+
+use super::group::Shared;
+use super::types::Raft;
+use crate::group::NodeId;
+use crate::machine::SnapshotMachine;
+
+/// How long a new member may take to catch up before others may be tried.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3_600);
+const CATCH_UP_LOOK: Duration = Duration::from_millis(10);
+
+impl<M: SnapshotMachine> Shared<M> {
+    /// Changes the members, as the leader.
+    pub(super) fn set_members(self: &Arc<Self>, members: BTreeSet<u64>) {
+        let (Some(raft), this) = (self.raft(), Arc::clone(self)) else {
+            return;
+        };
+        if self.changing_members.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        self.links.runtime().spawn(async move {
+            if let Err(error) = this.replace_members(&raft, members).await {
+                tracing::warn!(stream = %this.stream, error, "the members stay as they are");
+            }
+            this.changing_members.store(false, Ordering::Release);
+        });
+    }
+
+    /// A change has two steps, and the leader that began it may not have lived to the second.
+    pub(super) fn finish_change(self: &Arc<Self>, raft: &Raft) {
+        let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
+        if let [_, next] = &members.membership().get_joint_config()[..]
+            && self.leading.load(Ordering::Acquire)
+        {
+            self.set_members(next.clone());
+        }
+    }
+
+    async fn replace_members(&self, raft: &Raft, members: BTreeSet<u64>) -> Result<(), String> {
+        let change = async |change| {
+            let changed = raft.change_membership(change, false).await;
+            changed.map(drop).map_err(|error| error.to_string())
+        };
+        for node in members.difference(&self.members()) {
+            if !self.teach(raft, *node).await? {
+                change(ChangeMembers::RemoveNodes([*node].into())).await?;
+                return Err(format!("node {node} does not catch up"));
+            }
+        }
+        change(ChangeMembers::ReplaceAllVoters(members)).await
+    }
+
+    /// Sends the node all that there is up to now; answers whether it has arrived.
+    async fn teach(&self, raft: &Raft, node: u64) -> Result<bool, String> {
+        // openraft's own wait is for a lag that has no bound here.
+        let added = raft.add_learner(node, EmptyNode {}, false).await;
+        let wanted = Some(added.map_err(|error| error.to_string())?.log_id);
+        let has = || {
+            *raft
+                .data_metrics()
+                .borrow()
+                .replication
+                .as_ref()?
+                .get(&node)?
+        };
+        let end = Instant::now() + CATCH_UP_TIME_MAX;
+        while has() < wanted {
+            let goes_on = self.leading_term().is_some() && self.links.is_up(NodeId(node));
+            if !goes_on || Instant::now() >= end {
+                return Ok(false);
+            }
+            sleep(CATCH_UP_LOOK).await;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,85 @@
+//! Clients of a node that does not lead their queue, where the link in between could make a difference. Most of that is
+//! tried by the conformance tests, which run through such a node as well.
+
+use integration_tests::request::queue_delete_if_empty;
+use integration_tests::wire::Method;
+use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
+use serde_json::json;
+
+use crate::members::name_of;
+use crate::trio::{Trio, others};
+
+/// A channel on the leader of a new queue, and one on a follower.
+fn at_both(trio: &Trio, queue: &str) -> (Channel, Channel) {
+    trio.channel(1).declare(&QueueSpec::quorum(queue));
+    let leader = trio.leader(queue, 1);
+    (trio.channel(leader), trio.channel(others(leader)[0]))
+}
+
+#[test]
+fn what_is_on_the_link_when_a_consumer_is_cancelled_is_not_lost() {
+    const MESSAGES: u64 = 5_000;
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    leading.publish_at_once(&vec![
+        Publication::to_queue("q", [0; 1_000]);
+        MESSAGES as usize
+    ]);
+    leading.expect_ready("q", MESSAGES);
+    let tag = following.consume(&ConsumerSpec::of("q").no_ack());
+    following.cancel(&tag);
+    following.expect_deliveries((MESSAGES - following.ready("q")) as usize);
+}
+
+#[test]
+fn nothing_is_confirmed_into_a_queue_that_a_follower_deletes_for_being_empty() {
+    let trio = Trio::start();
+    for round in 0..30 {
+        let queue = format!("q{round}");
+        let (leading, following) = at_both(&trio, &queue);
+        leading.confirm_select();
+        following.send(&queue_delete_if_empty(&queue));
+        // Ever later, so that some come between the look and the deletion.
+        (0..round % 6).for_each(|_| leading.sync());
+        let is_confirmed =
+            leading.publish_confirmed(&Publication::to_queue(&queue, "m").mandatory());
+        let deleted = following.connection().wait_within(
+            1,
+            &["queue.delete-ok"],
+            integration_tests::connection::PATIENCE,
+        );
+        if is_confirmed && deleted.is_ok() {
+            leading.expect_return();
+        }
+    }
+}
+
+#[test]
+fn the_tag_of_a_consumer_whose_queue_was_deleted_is_free_on_any_node() {
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    for _ in 0..2 {
+        leading.declare(&QueueSpec::quorum("q"));
+        let tags =
+            [&leading, &following].map(|channel| channel.consume(&ConsumerSpec::of("q").tag("t")));
+        leading.delete("q");
+        assert_eq!([&leading, &following].map(Channel::expect_cancel), tags);
+    }
+}
+
+#[test]
+fn an_ack_in_an_open_transaction_outlives_the_leader() {
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    leading.put("q", "m");
+    following.call(&Method::new("tx.select", vec![]));
+    following.ack(&following.get_soon("q"));
+    following.sync();
+    let next = json!({"node": name_of(others(trio.leader("q", 1))[1])});
+    trio.http(1)
+        .ok("POST", "/api/queues/quorum/%2F/q/leader", Some(&next));
+    assert!(leading.get("q").is_none());
+    following.call(&Method::new("tx.commit", vec![]));
+    following.close();
+    assert!(leading.get("q").is_none());
+}
