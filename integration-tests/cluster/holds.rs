@@ -11,7 +11,15 @@ const PUBLISHED: u64 = 60;
 
 #[test]
 fn a_queue_of_one_node_holds_publishers_of_the_others() {
-    let trio = Trio::start();
+    holds_on_every_node(&Trio::start(), true);
+}
+
+#[test]
+fn a_quorum_queue_holds_publishers_of_nodes_that_are_no_members() {
+    holds_on_every_node(&Trio::of_nodes(NODES, &["cluster.group_size=1"]), false);
+}
+
+fn holds_on_every_node(trio: &Trio, are_all_members: bool) {
     let home = trio.channel(1);
     for (kind, spec) in [
         ("classic", QueueSpec::durable("classic")),
@@ -19,7 +27,7 @@ fn a_queue_of_one_node_holds_publishers_of_the_others() {
     ] {
         home.declare(&spec.argument("x-capacity-messages", CAPACITY as i32));
         for node in 1..=NODES {
-            if kind == "quorum" {
+            if kind == "quorum" && are_all_members {
                 // Each member holds by its own copy, which must know the end of what was there before.
                 trio.expect_equal_members(std::iter::once(kind.to_owned()));
             }
@@ -37,6 +45,7 @@ fn a_queue_of_one_node_holds_publishers_of_the_others() {
                 &true,
                 is_held,
             );
+            publisher.expect_no_delivery();
             assert!(is_held(), "{kind} takes more through node {node}");
             let consumer = home.consume(&ConsumerSpec::of(kind).no_ack());
             let texts: Vec<String> = (0..PUBLISHED).map(|number| number.to_string()).collect();

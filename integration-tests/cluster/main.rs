@@ -10,6 +10,8 @@ mod faults;
 mod handing_over;
 mod history;
 mod holds;
+mod homes;
+mod in_hand;
 mod invariants;
 mod link_security;
 mod links;

@@ -264,10 +264,17 @@ fn fill_all(trio: &Trio) -> BTreeSet<String> {
 }
 
 #[test]
+fn nodes_that_start_with_the_first_one_join_it() {
+    let trio = Trio::in_a_chain();
+    fill_all(&trio);
+    expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
+}
+
+#[test]
 fn nodes_that_come_together_begin_no_group_of_their_own() {
     let mut trio = Trio::start();
     fill_all(&trio);
-    trio.start_more_at_once(3);
+    trio.start_more_at_once(3, |_| 1..=6);
     for node in 1..=6 {
         expect_voters_everywhere(&trio, node, &[1, 2, 3]);
     }
@@ -293,7 +300,7 @@ fn nodes_that_come_together_begin_no_group_of_their_own() {
 fn the_node_that_began_alone_comes_back_to_the_others_with_an_empty_disk() {
     let mut trio = Trio::of_nodes(1, &[]);
     let wanted = fill_all(&trio);
-    trio.start_more_at_once(2);
+    trio.start_more_at_once(2, |_| 1..=3);
     expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
     trio.lose_disk(1);
     trio.restart(&[1]);
@@ -335,16 +342,7 @@ fn a_new_member_that_does_not_catch_up_holds_up_nobody() {
             Some(&member),
         )
     });
-    let whole = || {
-        trio.http(leader)
-            .send(
-                "GET",
-                "/api/health/checks/reached-target-cluster-size",
-                None,
-            )
-            .status
-    };
-    expect_soon("it is missed", &503, whole);
+    trio.expect_missed(leader);
     trio.kill(new);
     publisher.confirm_select();
     assert!(publisher.publish_confirmed(&Publication::to_queue("q", "m")));

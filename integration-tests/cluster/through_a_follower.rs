@@ -32,11 +32,13 @@ fn what_is_on_the_link_when_a_consumer_is_cancelled_is_not_lost() {
 }
 
 #[test]
-fn nothing_is_confirmed_into_a_queue_that_a_follower_deletes_for_being_empty() {
+fn nothing_is_confirmed_into_a_queue_that_another_node_deletes_for_being_empty() {
     let trio = Trio::start();
     for round in 0..30 {
         let queue = format!("q{round}");
-        let (leading, following) = at_both(&trio, &queue);
+        let (leading, following) = (trio.channel(1), trio.channel(2));
+        // It confirms faster than anything is committed.
+        leading.declare(&QueueSpec::durable(&queue));
         leading.confirm_select();
         following.send(&queue_delete_if_empty(&queue));
         // Ever later, so that some come between the look and the deletion.

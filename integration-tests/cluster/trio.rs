@@ -1,6 +1,7 @@
 //! Brokers on this machine that form a cluster; three of them, as a rule.
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::thread;
 
 use integration_tests::http::Http;
@@ -108,14 +109,27 @@ impl Trio {
         number
     }
 
-    /// Starts so many further nodes side by side, which know all and each other.
-    pub(crate) fn start_more_at_once(&mut self, count: u64) {
+    /// Starts nodes side by side, each of which knows itself and the one before it.
+    pub(crate) fn in_a_chain() -> Trio {
+        let mut trio = Trio::of_nodes(0, &[]);
+        trio.start_more_at_once(NODES, |number| number.max(2) - 1..=number);
+        trio
+    }
+
+    /// Starts so many further nodes side by side, and tells each of those that `known` names for it.
+    pub(crate) fn start_more_at_once(
+        &mut self,
+        count: u64,
+        known: impl Fn(u64) -> RangeInclusive<u64>,
+    ) {
         self.addresses.extend(free_addresses(count));
-        let members = &named_one_by_one(&self.addresses);
+
         let new = (1..).zip(&self.addresses).skip(self.nodes.len());
+        let new =
+            Vec::from_iter(new.map(|(number, at)| (number, *at, self.members(known(number)))));
         thread::scope(|scope| {
-            let starting = new.map(|(number, at)| {
-                scope.spawn(move || start_node(number, *at, members, None, &[]))
+            let starting = new.iter().map(|(number, at, members)| {
+                scope.spawn(|| start_node(*number, *at, members, None, &[]))
             });
             let started = Vec::from_iter(starting).into_iter().map(|node| node.join());
             self.nodes
@@ -310,6 +324,15 @@ impl Trio {
         };
         expect_soon("somebody leads", &true, || look().is_some());
         look().expect("It was there a moment ago.")
+    }
+
+    /// Waits until this node has noticed that another one is gone.
+    #[track_caller]
+    pub(crate) fn expect_missed(&self, seen_from: u64) {
+        let path = "/api/health/checks/reached-target-cluster-size";
+        expect_soon("a node is missed", &503, || {
+            self.http(seen_from).send("GET", path, None).status
+        });
     }
 
     /// The nodes' last words, for a failure.

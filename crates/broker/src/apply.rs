@@ -20,7 +20,7 @@ use crate::durability::group_of;
 use crate::node::Node;
 use crate::origin::{self, Origin};
 use crate::placements::Placements;
-use crate::queue::{After, Arrival, Queue, resident};
+use crate::queue::{After, Arrival, Lane, Queue, resident};
 use crate::record::{self, Command, Commands, EntryMeta, Lengths};
 use crate::recovery;
 use crate::replication::{self, RollCall};
@@ -80,6 +80,28 @@ pub(crate) fn ends(payload: &[u8]) -> Vec<(QueueId, Vec<EntryId>)> {
     ends.collect()
 }
 
+/// What the leader before this one decided last comes as a batch of another node.
+fn take_over(node: &Node, payload: &[u8]) {
+    for command in Commands::of(payload).into_iter().flatten().flatten() {
+        match command {
+            Command::Forget { queue, entries } => {
+                let entries = Vec::from_iter(entries.iter().map(EntryId));
+                node.settled_before(QueueId(queue), &entries, Settlement::Ack);
+            }
+            Command::Returned {
+                queue,
+                entry,
+                counted,
+            } => {
+                if let Some(queue) = node.queue(QueueId(queue)) {
+                    queue.returned_before(node, EntryId(entry), counted);
+                }
+            }
+            Command::Publish { .. } | Command::HandedOut { .. } => {}
+        }
+    }
+}
+
 /// The machine of one group: the queues that belong to it.
 pub(crate) struct QueueGroup {
     node: Weak<Node>,
@@ -111,6 +133,15 @@ impl QueueGroup {
     fn committed(&self, node: &Node, origins: &[Origin]) {
         if let Some(group) = group_of(self.stream) {
             node.groups.committed(group, origins);
+        }
+    }
+
+    /// A node that is no member never applies its batches.
+    fn landed_outside(&self, node: &Node, payload: &[u8]) {
+        if let (Some(replication), Some(group)) = (&node.replication, group_of(self.stream))
+            && !node.has_copy(replication.me(), Lane::Group(group))
+        {
+            node.landed_away(payload);
         }
     }
 
@@ -242,9 +273,7 @@ impl StateMachine for QueueGroup {
             return Bytes::new();
         }
         if entry.from_elsewhere {
-            for (queue, entries) in ends(&entry.payload) {
-                node.settled_before(queue, &entries, Settlement::Ack);
-            }
+            take_over(&node, &entry.payload);
         }
         let now = clock::now();
         node.ages.note(self.stream, entry.index, now);
@@ -296,6 +325,9 @@ impl StateMachine for QueueGroup {
             }
             rejected.extend(after.refused.drain(..).map(ordinal));
             node.carry_out(&queue, after);
+            if entry.from_elsewhere {
+                node.spread_size(&queue);
+            }
         }
         rejected.sort_unstable();
         if origins.is_empty() {
@@ -324,6 +356,8 @@ impl StateMachine for QueueGroup {
             return;
         }
         node.pressure.remove(replication::message_bytes(&payload));
+        self.landed_outside(&node, &payload);
+        node.ways_changed();
         tracing::warn!(
             publishes = origin::messages(&origins),
             ?why,
@@ -341,6 +375,7 @@ impl StateMachine for QueueGroup {
         }
         node.pressure.remove(replication::message_bytes(&payload));
         self.committed(&node, &origins);
+        self.landed_outside(&node, &payload);
         let refused = replication::refused_places(&answer);
         origin::tell(&node, &origins, |publish| {
             match refused.contains(&publish) {

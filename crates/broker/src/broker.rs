@@ -31,8 +31,8 @@ const SETTLE_TICK: Duration = Duration::from_millis(10);
 /// Ticks between two looks at the disk.
 const LOOK_TICKS: u32 = 10;
 
-/// Ticks between two looks at deaths that the log has to tell: a second.
-const DEATHS_TICKS: u32 = 100;
+/// Ticks of a second.
+const SECOND_TICKS: u32 = 100;
 
 /// Ticks between two looks at what other nodes have to do with this one.
 const LINKS_TICKS: u32 = 5;
@@ -329,7 +329,8 @@ async fn tick(node: std::sync::Weak<Node>) {
             false => still.saturating_add(ticks),
         };
         turn = turn.wrapping_add(ticks);
-        if turn.is_multiple_of(DEATHS_TICKS) {
+        if turn.is_multiple_of(SECOND_TICKS) {
+            node.tend_aftermath();
             node.death_log.tell();
         }
         let now = clock::now();

@@ -301,9 +301,13 @@ impl Node {
 
     /// Something was declared or bound in a vhost: dead letters that are held may go now.
     fn retry_dead_letters(&self, vhost: &VhostName) {
+        self.retry_dead_letters_of(|queue| queue.vhost == *vhost);
+    }
+
+    pub(crate) fn retry_dead_letters_of(&self, which: impl Fn(&Queue) -> bool) {
         let holding: Vec<QueueId> = self.holding_dead_letters.lock().iter().copied().collect();
         for queue in holding.into_iter().filter_map(|id| self.queue(id)) {
-            if queue.vhost == *vhost {
+            if which(&queue) {
                 queue.retry_dead_letters(self);
             }
         }

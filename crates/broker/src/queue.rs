@@ -284,6 +284,7 @@ impl Queue {
             }
             return first_inline_id;
         }
+        self.suspend_if_unsure(node, &mut state);
         let mut priority = None;
         for arrival in arrivals {
             // Whoever waits gets messages as they come: priorities order what has to wait.
@@ -401,6 +402,7 @@ impl Queue {
         if state.deleted {
             return;
         }
+        self.suspend_if_unsure(node, &mut state);
         let QueueState {
             machine, effects, ..
         } = &mut *state;

@@ -5,6 +5,7 @@
 //! node reach queues that are led elsewhere is in `calls` and `attachment`, and the other side of it in
 //! `inward`.
 
+mod aftermath;
 mod alarms;
 mod attachment;
 mod away;
@@ -128,6 +129,7 @@ pub(crate) struct Replication {
     groups: OnceLock<Vec<Arc<RaftGroup<QueueGroup>>>>,
     pub(crate) attachments: DashMap<ConsumerId, Attachment>,
     calls: calls::Calls,
+    aftermath: aftermath::Aftermath,
     unsent: attachment::Unsent,
     inward: inward::Guests,
     published: away::Published,
@@ -185,6 +187,7 @@ impl Replication {
             groups: OnceLock::new(),
             attachments: DashMap::new(),
             calls: calls::Calls::default(),
+            aftermath: aftermath::Aftermath::default(),
             unsent: attachment::Unsent::default(),
             inward: inward::Guests::default(),
             published: away::Published::default(),

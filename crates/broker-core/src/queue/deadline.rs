@@ -20,6 +20,9 @@ use crate::time::{Millis, Timestamp};
 impl<C: Handle> QueueMachine<C> {
     /// When `on_deadline` wants to be called next; a moment that has passed when work is left.
     pub fn next_deadline(&self) -> Option<Timestamp> {
+        if self.is_suspended {
+            return None;
+        }
         if self.trimming {
             return Some(Timestamp(0));
         }
@@ -78,6 +81,9 @@ impl<C: Handle> QueueMachine<C> {
     /// them leave from anywhere.
     // rabbitmq: queues, ttl and expiry
     pub fn expire(&mut self, now: Timestamp, out: &mut Effects<C>) {
+        if self.is_suspended {
+            return;
+        }
         for _ in 0..WORK_PER_CALL_MAX {
             let Some(place) = self.next_expired(now) else {
                 return;

@@ -46,6 +46,9 @@ impl<C: Handle> QueueMachine<C> {
             return Admission::Taken;
         };
         while self.would_refuse(bytes) {
+            if self.is_suspended {
+                return Admission::Refused { dead_letter };
+            }
             match self.step(now, out, may_take) {
                 Step::Delivered { .. } | Step::Expired => {}
                 Step::NoCredit | Step::Empty => return Admission::Refused { dead_letter },
@@ -74,7 +77,7 @@ impl<C: Handle> QueueMachine<C> {
         may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
     ) {
         self.trimming = false;
-        if self.rules.at_limit != AtLimit::DropHead {
+        if self.rules.at_limit != AtLimit::DropHead || self.is_suspended {
             return;
         }
         let mut work = WORK_PER_CALL_MAX;

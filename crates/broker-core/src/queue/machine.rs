@@ -51,6 +51,8 @@ pub struct QueueMachine<C: Handle> {
     pub(super) byte_credit: u64,
     /// More is to be dropped than one call may.
     pub(super) trimming: bool,
+    /// See `suspend`.
+    pub(super) is_suspended: bool,
     pub(super) expiry_told: bool,
     pub(super) had_consumers: bool,
     /// The first message that came from another queue and has not met a dispatch here, or [`NO_LETTER`].
@@ -81,6 +83,7 @@ impl<C: Handle> QueueMachine<C> {
             late_settles: 0,
             byte_credit: super::leases::NO_LIMIT,
             trimming: false,
+            is_suspended: false,
             expiry_told: false,
             had_consumers: false,
             letters_from: NO_LETTER,
@@ -126,6 +129,13 @@ impl<C: Handle> QueueMachine<C> {
         self.rules.single_active = single_active;
         self.reset_timeouts();
         self.reset_expiring();
+    }
+
+    /// While it is not known which of the ready messages somebody holds, no limit and no time takes any away. Afterwards
+    /// `enforce_rules` is due.
+    #[inline]
+    pub fn suspend(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
     }
 
     /// The second half: what the rules have no room for leaves.

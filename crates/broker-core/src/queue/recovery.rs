@@ -163,7 +163,8 @@ impl<C: Handle> QueueMachine<C> {
             let Some(place) = self.table.find(*id) else {
                 continue;
             };
-            if self.is_ready(place) {
+            // No log tells of the end of a delay.
+            if self.is_ready(place) || self.due_of(*id).is_some_and(|due| due <= now) {
                 self.move_out(place, |_| {});
                 self.place_held(place, lease, now);
                 held += 1;

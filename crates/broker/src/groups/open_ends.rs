@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use storage::Commitment;
 
-/// Longer than a commit takes, a change of the leader included.
+/// Longer than it takes from one commit to the next, a change of the leader included.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
 /// Ends that are in one batch. Later ones are greater.
@@ -22,6 +22,7 @@ pub(super) struct OpenEnds {
     /// The one that is in no batch yet.
     gathering: Option<Lot>,
     last: Lot,
+    last_commit: Option<Instant>,
 }
 
 impl OpenEnds {
@@ -49,6 +50,7 @@ impl OpenEnds {
 
     pub(super) fn committed(&mut self, lot: Lot) {
         self.lots.remove(&lot);
+        self.last_commit = Some(Instant::now());
     }
 
     /// The lot up to which one has to wait for all ends so far; none if they are committed.
@@ -57,9 +59,12 @@ impl OpenEnds {
     }
 
     pub(super) fn commitment(&self, up_to: Lot, now: Instant) -> Commitment {
+        let is_recent = |moment: Instant| now < moment + OVERDUE_AFTER;
         match self.lots.range(..=up_to).next() {
             None => Commitment::Committed,
-            Some((_, since)) if now < *since + OVERDUE_AFTER => Commitment::Pending,
+            Some((_, since)) if is_recent(*since) || self.last_commit.is_some_and(is_recent) => {
+                Commitment::Pending
+            }
             Some(_) => Commitment::Overdue,
         }
     }

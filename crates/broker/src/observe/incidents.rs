@@ -22,7 +22,7 @@ pub enum HeldBecause {
     ExchangeMissing,
     /// The dead-letter exchange leads to no queue.
     NoRoute,
-    /// A target queue refused them.
+    /// A target queue refused them, or could not be reached.
     Refused,
     /// What is stored cannot be read.
     Unreadable,

@@ -14,6 +14,14 @@ use crate::node::Node;
 use crate::tenants::in_hand::{self, Counts};
 
 impl Queue {
+    /// Nothing leaves before it is known who holds what, and where dead letters go. Answers whether that is open.
+    #[inline]
+    pub(super) fn suspend_if_unsure(&self, node: &Node, state: &mut QueueState) -> bool {
+        let is_unsure = node.calls_roll(self.lane) || node.is_starting();
+        state.machine.suspend(is_unsure);
+        is_unsure
+    }
+
     /// A message enters.
     #[inline(always)]
     pub(super) fn take_in(
@@ -41,7 +49,7 @@ impl Queue {
         budget: &mut DispatchBudget,
         after: &mut After,
     ) -> DispatchEnd {
-        if node.calls_roll(self.lane) || node.is_starting() {
+        if self.suspend_if_unsure(node, state) {
             return DispatchEnd::NoCredit;
         }
         let (machine, effects) = (&mut state.machine, &mut state.effects);

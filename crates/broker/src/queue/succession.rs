@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use broker_core::ConsumerTag;
 use broker_core::queue::{
-    Consumer, Entry, EntryId, Pause, QueueFault, QueueMachine, ReturnCause, Settlement,
+    Consumer, Entry, EntryId, EntryState, Pause, QueueFault, QueueMachine, ReturnCause, Settlement,
 };
 
 use super::{After, Queue, QueueState};
@@ -13,6 +13,7 @@ use crate::clock;
 use crate::content::Content;
 use crate::holder::Holder;
 use crate::node::Node;
+use crate::standing::Counted;
 
 impl Queue {
     /// Another node leads: consumers and deliveries are its business. Messages stay as the log has
@@ -45,6 +46,20 @@ impl Queue {
         if has_room {
             self.let_in(node);
         }
+    }
+
+    /// A message came back to an earlier leader. That counts unless this one has done something with it since.
+    pub(crate) fn returned_before(self: &Arc<Self>, node: &Node, id: EntryId, counted: Counted) {
+        self.with_state(|state| {
+            let is_news = state.machine.entry(id).is_some_and(|entry| {
+                matches!(entry.state, EntryState::Ready | EntryState::Delayed { .. })
+                    && entry.acquired_count <= counted.acquired_count
+            });
+            if is_news && counted.restore(&mut state.machine, id) {
+                state.ledger.returned(id, counted);
+            }
+        });
+        self.enforce_rules(node);
     }
 
     /// Adds a consumer with what it has in hand from an earlier leader. One that is there already

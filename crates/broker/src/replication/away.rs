@@ -219,16 +219,23 @@ impl Node {
             };
             let bytes = batch.get(blob_at as usize..(blob_at + blob_len) as usize);
             if let Some(blob) = bytes.and_then(Blob::parse) {
+                // Else it would count as taken by a queue that was deleted.
+                if self.is_starting() || targets.iter().any(|queue| !self.knows_of(QueueId(queue)))
+                {
+                    receipt.refused.lock().push(place);
+                    place += 1;
+                    continue;
+                }
                 let queues = targets
                     .iter()
                     .filter_map(|queue| self.queue(QueueId(queue)));
                 let route = Arc::new(Route::of(queues));
                 receipt.note_limited(&route);
-                if route.queues().count() < targets.iter().len()
+                let is_late = route.queues().count() < targets.iter().len()
                     && targets
                         .iter()
-                        .any(|queue| self.ended_empty.has(QueueId(queue)))
-                {
+                        .any(|queue| self.ended_empty.has(QueueId(queue)));
+                if is_late {
                     receipt.refused.lock().push(place);
                 }
                 let message = NewMessage {

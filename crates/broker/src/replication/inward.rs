@@ -486,7 +486,7 @@ impl Node {
             Wire::Stay { queue } => self.led(queue).iter().for_each(|queue| queue.stay()),
             Wire::Renew => {
                 self.unsettle(from);
-                self.answer_anew(from);
+                self.begin_anew(from);
                 // Its link has just come up: what it had answered before found no way.
                 self.give_up_published(from);
             }
@@ -556,6 +556,15 @@ impl Node {
         }
     }
 
+    /// One way of the link to the node is new: what was said before may not have arrived.
+    fn begin_anew(&self, node: NodeId) {
+        if let Some(replication) = &self.replication {
+            replication.told.forget(node);
+        }
+        self.answer_anew(node);
+        self.ways_changed();
+    }
+
     fn end_guest(&self, queue: &Arc<Queue>, holder: HolderId, cause: ReturnCause) {
         let mut after = After::default();
         queue.detach(self, holder, cause, &mut after);
@@ -599,7 +608,7 @@ impl Service for Node {
         }
         self.unsettle(node);
         self.say(node, &Wire::Renew);
-        self.answer_anew(node);
+        self.begin_anew(node);
         self.tell_alarms(node);
         self.tell_maintenance(node);
     }

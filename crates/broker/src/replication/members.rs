@@ -17,6 +17,7 @@ use crate::queue::{Lane, Queue};
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
 /// When a leader that has not gone yet is asked again.
 const TRANSFER_AGAIN: Duration = Duration::from_secs(2);
+const CHANGE_AGAIN: Duration = Duration::from_millis(400);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What a member says about its copy of a queue.
@@ -147,14 +148,9 @@ impl Broker {
         if !self.is_up(NodeId(node)) {
             return Err(MembersFault::NodeNotRunning(node));
         }
-        match self
-            .change_members(number, MemberChange::Add(NodeId(node)))
+        // rabbitmq: being in already is as good.
+        self.change_members(number, MemberChange::Add(NodeId(node)))
             .await
-        {
-            // rabbitmq: being in already is as good.
-            Err(MembersFault::Refused(MemberError::AlreadyMember(_))) => Ok(()),
-            done => done,
-        }
     }
 
     /// Takes a node out of a replica group, dead or alive.
@@ -180,15 +176,20 @@ impl Broker {
             MemberChange::Add(node) => (node, true),
             MemberChange::Remove(node) => (node, false),
         };
+        match &group.status().members[..] {
+            members if !wanted && !members.contains(&node) => Err(MemberError::NotAMember(node)),
+            [_] if !wanted => Err(MemberError::LastMember(node)),
+            _ => Ok(()),
+        }?;
         let decision = MetadataChange::SetMember {
             group: number,
             node: CoreNodeId(node.0),
             is_wanted: wanted,
         };
         self.apply(&decision).await?;
-        group.change_members(change)?;
-        let end = Instant::now() + CHANGE_TIME_MAX;
-        until(end, || group.status().members.contains(&node) == wanted).await
+        // A leader takes one change at a time, and the next one knows nothing of it.
+        let is_done = || group.status().members.contains(&node) == wanted;
+        insist(CHANGE_AGAIN, || group.change_members(change), is_done).await
     }
 
     /// Lets another member lead a replica group.
@@ -201,16 +202,13 @@ impl Broker {
         }
         let group = self.replica_group(number)?;
         let to = NodeId(to);
-        let end = Instant::now() + CHANGE_TIME_MAX;
         // A member whose log ends earlier is not elected; by the next time it has caught up.
-        loop {
-            group.transfer_leader(to)?;
-            let next = end.min(Instant::now() + TRANSFER_AGAIN);
-            let led = until(next, || group.status().leader == Some(to)).await;
-            if led.is_ok() || next == end {
-                return led;
-            }
-        }
+        insist(
+            TRANSFER_AGAIN,
+            || group.transfer_leader(to),
+            || group.status().leader == Some(to),
+        )
+        .await
     }
 
     fn replica_group(
@@ -225,10 +223,26 @@ impl Broker {
     }
 }
 
-async fn until(end: Instant, done: impl Fn() -> bool) -> Result<(), MembersFault> {
-    while !done() {
-        if Instant::now() >= end {
+/// Asks again and again until it is done, within [`CHANGE_TIME_MAX`].
+async fn insist(
+    every: Duration,
+    ask: impl Fn() -> Result<(), MemberError>,
+    is_done: impl Fn() -> bool,
+) -> Result<(), MembersFault> {
+    let mut next = Instant::now();
+    let end = next + CHANGE_TIME_MAX;
+    while !is_done() {
+        let now = Instant::now();
+        if now >= end {
             return Err(MembersFault::TimedOut);
+        }
+        if now >= next {
+            next = now + every;
+            if let Err(refused) = ask()
+                && !is_done()
+            {
+                return Err(refused.into());
+            }
         }
         sleep(LOOK_EVERY).await;
     }

@@ -143,13 +143,7 @@ impl Node {
         };
         for group in (1..=self.options.groups).filter(|group| self.leader_of(*group) == Some(node))
         {
-            replication
-                .unanswered
-                .0
-                .lock()
-                .entry(group)
-                .and_modify(|(_, begun)| *begun = false)
-                .or_insert((node, false));
+            replication.unanswered.0.lock().insert(group, (node, false));
         }
     }
 

@@ -1,5 +1,5 @@
-//! Queues with a capacity that live on one other node hold publishers here: their node says how large they
-//! are, with each answer to a batch and whenever that has changed.
+//! Queues with a capacity hold publishers on nodes that have no copy of them as well: whoever decides in one says how
+//! large it is, with each answer to a batch and whenever that has changed.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use crate::node::Node;
 use crate::queue::{Lane, Queue};
 use crate::record::{Blob, Command, Commands};
 
-/// What nodes that publish to queues of this one were told last: messages and bytes. Bounded by the queues
+/// What nodes without a copy were told last: messages and bytes. Bounded by the queues
 /// with a capacity, once for each node.
 #[derive(Default)]
 pub(super) struct Told(Mutex<HashMap<(QueueId, NodeId), (u64, u64)>>);
@@ -31,6 +31,38 @@ fn size(queue: &Queue) -> (u64, u64) {
 }
 
 impl Node {
+    /// Whether the node knows from its own copy how full queues of this lane are.
+    pub(crate) fn has_copy(&self, node: NodeId, lane: Lane) -> bool {
+        match lane {
+            Lane::Group(group) if self.replicates(lane) => self
+                .groups
+                .status(group)
+                .is_some_and(|status| status.members.contains(&node)),
+            Lane::Away(_) => false,
+            Lane::Group(_) | Lane::Inline => node.0 == self.core_node().0,
+        }
+    }
+
+    /// Tells all who have no copy of it how full a queue is, if this node decides in it.
+    pub(crate) fn spread_size(&self, queue: &Queue) {
+        if queue.gate.is_free() || self.is_away(queue) {
+            return;
+        }
+        for node in self.other_nodes() {
+            if !self.is_gone(node) && !self.has_copy(node, queue.lane) {
+                self.tell_size(node, queue);
+            }
+        }
+    }
+
+    /// Finds who has not been told, since links, leaders or limits are new. Called once a second.
+    pub(super) fn spread_sizes(&self) {
+        let limited = self.queues.iter().filter(|queue| !queue.gate.is_free());
+        for queue in Vec::from_iter(limited.map(|queue| queue.clone())) {
+            self.spread_size(&queue);
+        }
+    }
+
     /// Another node publishes to the queue: it wants to know how full it is.
     pub(super) fn tell_size(&self, to: NodeId, queue: &Queue) {
         let Some(replication) = &self.replication else {
@@ -68,7 +100,10 @@ impl Node {
             told.iter().map(|(to, size)| (*to, *size)).collect()
         };
         for ((id, to), before) in told {
-            let now = self.queue(id).map(|queue| size(&queue));
+            let now = self
+                .queue(id)
+                .filter(|queue| !self.is_away(queue))
+                .map(|queue| size(&queue));
             match now {
                 Some(now) if now != before => {
                     replication.told.0.lock().insert((id, to), now);
@@ -83,7 +118,9 @@ impl Node {
     /// A queue of another node is this large.
     pub(super) fn heard_size(&self, queue: QueueId, messages: u64, bytes: u64) {
         let queue = self.queue(queue);
-        if let Some(queue) = queue.filter(|queue| matches!(queue.lane, Lane::Away(_))) {
+        if let Some(queue) =
+            queue.filter(|queue| !self.has_copy(NodeId(self.core_node().0), queue.lane))
+        {
             let size = Some((messages, bytes));
             queue
                 .gate
@@ -93,7 +130,7 @@ impl Node {
     }
 
     /// A batch for queues of another node has its answer: nothing of it is under way.
-    pub(super) fn landed_away(&self, payload: &[u8]) {
+    pub(crate) fn landed_away(&self, payload: &[u8]) {
         for command in Commands::of(payload).into_iter().flatten() {
             let Ok(Command::Publish {
                 targets,

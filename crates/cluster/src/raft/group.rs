@@ -110,6 +110,8 @@ pub(super) struct Shared<M: SnapshotMachine> {
     followers: Followers,
     /// Whether a change of the members is under way: one at a time.
     pub(super) changing_members: AtomicBool,
+    /// Whether a removal has been asked for meanwhile: it does not wait until a new member has caught up.
+    pub(super) removal_waits: AtomicBool,
     pub(super) in_flight: AtomicUsize,
     pub(super) applied_index: AtomicU64,
     /// Machine index up to which the machine's checkpoints go.
@@ -187,6 +189,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             leave: Leave::default(),
             followers: Followers::default(),
             changing_members: AtomicBool::new(false),
+            removal_waits: AtomicBool::new(false),
             in_flight: AtomicUsize::new(0),
             applied_index: AtomicU64::new(covered),
             covered: AtomicU64::new(covered),

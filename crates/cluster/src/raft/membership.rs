@@ -27,8 +27,11 @@ impl<M: SnapshotMachine> Shared<M> {
             return;
         };
         if self.changing_members.swap(true, Ordering::AcqRel) {
+            self.removal_waits
+                .fetch_or(!members.is_superset(&self.members()), Ordering::AcqRel);
             return;
         }
+        self.removal_waits.store(false, Ordering::Release);
         self.links.runtime().spawn(async move {
             if let Err(error) = this.replace_members(&raft, members).await {
                 tracing::warn!(stream = %this.stream, error, "the members stay as they are");
@@ -76,7 +79,9 @@ impl<M: SnapshotMachine> Shared<M> {
         };
         let end = Instant::now() + CATCH_UP_TIME_MAX;
         while has() < wanted {
-            let goes_on = self.leading_term().is_some() && self.links.is_up(NodeId(node));
+            let goes_on = self.leading_term().is_some()
+                && self.links.is_up(NodeId(node))
+                && !self.removal_waits.load(Ordering::Acquire);
             if !goes_on || Instant::now() >= end {
                 return Ok(false);
             }

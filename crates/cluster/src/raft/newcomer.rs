@@ -226,8 +226,9 @@ impl<M: SnapshotMachine> Shared<M> {
             .copied()
             .filter(|node| *node != self.links.node())
             .collect();
-        if !members.contains(&self.links.node()) || !self.may_begin(others.is_empty(), after).await
-        {
+        let may_begin =
+            members.contains(&self.links.node()) && self.may_begin(others.is_empty(), after).await;
+        if !may_begin && !self.closed.load(Ordering::Acquire) {
             return self
                 .fall_behind("the group does not begin with this node")
                 .await;
@@ -278,7 +279,7 @@ impl<M: SnapshotMachine> Shared<M> {
 
     /// Whether this node may begin the group, if it finds all of its members blank.
     async fn may_begin(&self, is_only_member: bool, after: Option<Founding>) -> bool {
-        let is_founder = match after {
+        let is_founder = match &after {
             Some(founding) => *founding.0.wait().await,
             None => !is_only_member,
         };
@@ -286,11 +287,22 @@ impl<M: SnapshotMachine> Shared<M> {
             return is_founder;
         }
         // No member can tell it, but the group may have grown since it began here.
-        sleep(LISTEN_FOR).await;
-        let answers = self.recall(self.links.other_nodes().into_iter(), &[]).await;
-        !answers
-            .iter()
-            .any(|answer| answer.memory.tells_of_life_of(self.links.node()))
+        while !self.closed.load(Ordering::Acquire) {
+            sleep(LISTEN_FOR).await;
+            let others = self.links.other_nodes();
+            let answers = self.recall(others.iter().copied(), &[]).await;
+            if answers
+                .iter()
+                .any(|answer| answer.memory.tells_of_life_of(self.links.node()))
+            {
+                break;
+            }
+            // Who knows that it came later must hear all.
+            if after.is_none() || answers.len() == others.len() {
+                return true;
+            }
+        }
+        false
     }
 
     pub(super) async fn fall_behind(&self, why: &str) {
@@ -307,6 +319,12 @@ impl<M: SnapshotMachine> Shared<M> {
             last: self.log.last_log_id(),
             vote: self.log.vote(),
         };
+        let is_stranger =
+            life_of_blank(&frame.body).is_some() && !self.newcomer.told_members.contains(&from);
+        if is_stranger && !memory.tells_of_life_of(from) {
+            // It would begin a group with this node, which begins none with it.
+            return;
+        }
         let company = self.newcomer.heard_question(from, &frame.body);
         let lives = self.newcomer.company.get().into_iter().flatten();
         let lives = BTreeMap::from_iter(lives.map(|(node, life)| (node.0, *life)));
@@ -496,6 +514,7 @@ mod tests {
                 vote: None,
             },
             company: Company::default(),
+            lives: BTreeMap::new(),
             members: members.iter().copied().collect(),
         };
         let with = |other| are_all_members(&[said(1, &[1, 3, 4]), other], NodeId(4));

@@ -1,0 +1,49 @@
+//! What a consumer has in hand when the leader of its queue dies stays its own, whatever rules the queue has.
+
+use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
+
+use crate::trio::{Trio, others};
+
+/// The leader of a new queue `q`, and a consumer of it on another node.
+fn consume(trio: &Trio, spec: &QueueSpec) -> (u64, Channel) {
+    trio.channel(1).declare(spec);
+    let leader = trio.leader("q", 1);
+    let consumer = trio.channel(others(leader)[0]);
+    consumer.consume(&ConsumerSpec::of("q"));
+    (leader, consumer)
+}
+
+#[test]
+fn a_length_limit_does_not_count_it() {
+    let mut trio = Trio::start();
+    let (leader, consumer) = consume(&trio, &QueueSpec::quorum("q").argument("x-max-length", 3));
+    consumer.put_all("q", (0..20).map(|number| number.to_string()));
+    let held = consumer.expect_deliveries(20);
+    let publishers = others(leader).map(|node| trio.channel(node));
+    trio.kill(leader);
+    trio.expect_missed(others(leader)[0]);
+    // They wait for the next leader, and are the first that it hears of.
+    publishers
+        .iter()
+        .for_each(|own| own.publish(&Publication::to_queue("q", "new")));
+    consumer.expect_consumers("q", 1);
+    consumer.requeue(&held[0]);
+    while consumer.expect_delivery().text() != "0" {}
+}
+
+#[test]
+fn a_delay_that_has_passed_does_not_give_it_to_another() {
+    let mut trio = Trio::start();
+    let spec = QueueSpec::quorum("q")
+        .argument("x-delayed-retry-type", "all")
+        .argument("x-delayed-retry-min", 200);
+    let (leader, consumer) = consume(&trio, &spec);
+    consumer.put("q", "first");
+    consumer.requeue(&consumer.expect_delivery());
+    consumer.expect_delivery();
+    trio.kill(leader);
+    consumer.expect_consumers("q", 1);
+    consumer.expect_no_delivery();
+    consumer.put("q", "second");
+    assert_eq!(consumer.expect_texts(1), ["second"]);
+}
