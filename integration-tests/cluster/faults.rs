@@ -4,7 +4,7 @@
 use std::thread::sleep;
 
 use integration_tests::request::queue_delete;
-use integration_tests::{Publication, QueueSpec, expect_soon};
+use integration_tests::{ConsumerSpec, Publication, QueueSpec, expect_soon};
 
 use crate::clients::{LINES, line};
 use crate::machines::Machines;
@@ -252,4 +252,38 @@ fn an_ack_that_is_lost_with_a_link_is_said_again_to_the_same_leader() {
     watching.expect_ready("q", 1);
     trio.net().heal();
     watching.expect_ready("q", 0);
+}
+
+#[test]
+fn a_clock_that_is_set_makes_no_consumer_late_and_no_queue_unused() {
+    let machines = Machines::with_clocks().inspect_err(|why| eprintln!("SKIPPED: {why}"));
+    let Some(trio) = machines.ok().and_then(Trio::in_own_network) else {
+        return;
+    };
+    let channel = trio.channel(1);
+    channel.declare(&QueueSpec::durable("idle").argument("x-expires", 600_000));
+    channel.declare(&QueueSpec::durable("witness").argument("x-message-ttl", 3_000_000));
+    channel.declare(&QueueSpec::quorum("q"));
+    ["idle", "witness", "q"]
+        .iter()
+        .for_each(|queue| channel.put_all(queue, ["m"]));
+    channel.consume(&ConsumerSpec::of("q"));
+    channel.expect_delivery();
+    (1..=NODES).for_each(|node| trio.machines.set_clock(node, 3_600));
+    channel.expect_ready("witness", 0);
+    channel.expect_no_delivery();
+    assert_eq!((channel.ready("idle"), channel.ready("q")), (1, 0));
+}
+
+#[test]
+fn a_message_that_is_longer_on_the_wire_than_a_heartbeat_is_confirmed() {
+    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+        return;
+    };
+    let channel = trio.channel(1);
+    channel.declare(&QueueSpec::quorum("q"));
+    (1..=NODES).for_each(|node| trio.net().narrow(node, 100));
+    let message = Publication::to_queue("q", vec![0; 3 << 20]);
+    assert!(channel.publish_confirmed(&message), "{}", trio.last_words());
+    trio.expect_equal_members(std::iter::once("q".to_owned()));
 }

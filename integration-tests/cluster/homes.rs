@@ -54,7 +54,7 @@ fn the_exclusive_queue_of_a_dead_node_does_not_spoil_publishes_for_good() {
 
 #[test]
 fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
-    let mut trio = Trio::start();
+    let trio = Trio::start();
     let source = QueueSpec::quorum("source")
         .argument("x-dead-letter-exchange", "")
         .argument("x-dead-letter-routing-key", "target")
@@ -63,12 +63,12 @@ fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
     let leader = trio.leader("source", 1);
     let (channel, [home, _]) = (trio.channel(leader), crate::trio::others(leader));
     trio.channel(home).declare(&QueueSpec::durable("target"));
-    trio.kill(home);
+    trio.node(home).pause();
     trio.expect_missed(leader);
     channel.put("source", "m");
     channel.discard(&channel.get_soon("source"));
     channel.sync();
-    trio.restart(&[home]);
+    trio.node(home).resume();
     let consumer = trio.channel(home);
     consumer.consume(&ConsumerSpec::of("target"));
     assert_eq!(consumer.expect_texts(1), ["m"]);

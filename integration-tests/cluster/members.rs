@@ -138,3 +138,31 @@ fn health_checks_tell_what_a_cluster_cannot_lose_and_what_it_lacks() {
     trio.restart(&[1, 3]);
     expect_soon("all is well again", &[200, 200, 200], statuses);
 }
+
+#[test]
+fn a_queue_has_as_many_members_as_it_asks_for_and_others_keep_theirs() {
+    let mut five = Trio::of_nodes(5, &[]);
+    let (channel, http) = (five.channel(3), five.http(3));
+    declare_all(&channel);
+    for (queue, asked, wanted) in [
+        ("one", 1, 1),
+        ("all", 7, 5),
+        ("five", 5, 5),
+        ("usual", 3, 3),
+    ] {
+        channel.declare(&QueueSpec::quorum(queue).argument("x-quorum-initial-group-size", asked));
+        channel.put_all(queue, ["m"]);
+        expect_soon(queue, &wanted, || members(&http, queue).len());
+    }
+    assert_eq!(members(&http, "one"), [name_of(3)].into());
+    queues()
+        .iter()
+        .for_each(|queue| assert_eq!(members(&http, queue).len(), 3));
+    crate::roster::expect_voters(&five, 3, "five", &[1, 2, 3, 4, 5]);
+    five.kill(1);
+    five.kill(2);
+    assert_eq!(
+        ["one", "five"].map(|queue| channel.get_soon(queue).text()),
+        ["m"; 2]
+    );
+}

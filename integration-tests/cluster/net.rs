@@ -77,14 +77,23 @@ impl Net {
         words.extend(drop.into_iter().chain(["-j", "DROP"]));
         inside(node, &words);
         let late = format!("{late_ms}ms");
-        let space = name(node);
-        let delay = [
-            "netns", "exec", &space, "tc", "qdisc", "replace", "dev", "net", "root", "netem",
-            "delay", &late, &late,
-        ];
-        if let Err(why) = run("ip", &delay) {
-            eprintln!("SKIPPED: the delay, for {why}");
-        }
+        shape(node, &["netem", "delay", &late, &late]);
+    }
+
+    /// The node sends no faster than this, where the kernel can do that.
+    pub(crate) fn narrow(&self, node: u64, megabits: u32) {
+        shape(
+            node,
+            &[
+                "tbf",
+                "rate",
+                &format!("{megabits}mbit"),
+                "burst",
+                "256kb",
+                "latency",
+                "50ms",
+            ],
+        );
     }
 
     /// Everything arrives again, at once.
@@ -175,6 +184,23 @@ impl Drop for Net {
         remove_all_of(&format!("{PREFIX}{}n", id()));
         // Its other end may not have been made.
         let _ = run("ip", &["link", "del", &format!("{PREFIX}{}", id())]);
+    }
+}
+
+fn shape(node: u64, how: &[&str]) {
+    let words = [
+        "netns",
+        "exec",
+        &name(node),
+        "tc",
+        "qdisc",
+        "replace",
+        "dev",
+        "net",
+        "root",
+    ];
+    if let Err(why) = run("ip", &[&words, how].concat()) {
+        eprintln!("SKIPPED: {}, for {why}", how[0]);
     }
 }
 

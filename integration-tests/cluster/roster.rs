@@ -38,11 +38,18 @@ fn number(member: &Value) -> Option<u64> {
 }
 
 #[track_caller]
+pub(crate) fn expect_voters(trio: &Trio, seen_from: u64, queue: &str, wanted: &[u64]) {
+    expect_soon(
+        &format!("members of {queue}"),
+        &wanted.iter().copied().collect(),
+        || voters(trio, seen_from, queue),
+    );
+}
+
+#[track_caller]
 fn expect_voters_everywhere(trio: &Trio, seen_from: u64, wanted: &[u64]) {
-    let wanted: BTreeSet<u64> = wanted.iter().copied().collect();
     for queue in queues() {
-        let now = || voters(trio, seen_from, &queue);
-        expect_soon(&format!("members of {queue}"), &wanted, now);
+        expect_voters(trio, seen_from, &queue, wanted);
     }
 }
 

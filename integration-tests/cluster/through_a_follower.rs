@@ -85,3 +85,24 @@ fn an_ack_in_an_open_transaction_outlives_the_leader() {
     following.close();
     assert!(leading.get("q").is_none());
 }
+
+#[test]
+fn messages_are_looked_at_and_moved_through_any_node() {
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    leading.declare(&QueueSpec::durable("target"));
+    leading.put_all("q", ["held", "a", "b"]);
+    following.prefetch(1);
+    following.consume(&ConsumerSpec::of("q").tag("worker"));
+    following.expect_delivery();
+    let http = trio.http(others(trio.leader("q", 1))[1]);
+    let report = http.ok(
+        "POST",
+        "/api/queues/%2F/q/move",
+        Some(&json!({"to": {"queue": "target"}})),
+    );
+    assert_eq!((report["moved"].as_u64(), leading.ready("q")), (Some(2), 0));
+    let shown = |path| http.ok("GET", &format!("/api/queues/%2F/{path}"), None);
+    assert_eq!(shown("target/peek").as_array().map(Vec::len), Some(2));
+    assert!(shown("q/unacked").to_string().contains("worker"));
+}

@@ -37,6 +37,7 @@ fn declare_queue(metadata: &mut Metadata, name: &str) {
         user: None,
         node: NodeId(0),
         groups: 8,
+        group: None,
     };
     apply(metadata, MetadataChange::DeclareQueue(declaration));
 }

@@ -280,6 +280,11 @@ impl Broker {
     pub async fn shutdown(&self) -> Result<(), OpenError> {
         if let Some(replication) = &self.node.replication {
             replication.hand_over().await;
+            // What was acknowledged last would come again. A task that broke off has been reported.
+            let node = self.node.clone();
+            let commit =
+                move || (1..=node.options.groups).for_each(|group| node.groups.await_ends(group));
+            let _ = tokio::task::spawn_blocking(commit).await;
             replication.shutdown().await;
         }
         let broker = self.clone();

@@ -8,7 +8,7 @@
 mod open_ends;
 
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
@@ -30,6 +30,9 @@ use crate::standing::Counted;
 /// Ends of messages that wait for a publish to ride along with, per group. One journal record of
 /// this many is 8 KiB.
 const SETTLES_MAX: usize = 1_024;
+
+/// How often whoever waits for ends of messages looks whether they are committed.
+pub(crate) const ENDS_LOOK: Duration = Duration::from_millis(1);
 
 /// The lane of durable classic queues.
 pub(crate) const LOCAL_LANE: u32 = 0;
@@ -306,6 +309,16 @@ impl Groups {
     pub(crate) fn commitment(&self, group: u32, lot: Lot) -> Commitment {
         self.with_open_ends(group, |ends| ends.commitment(lot, Instant::now()))
             .unwrap_or(Commitment::Committed)
+    }
+
+    /// Blocks until all ends so far are committed, or overdue.
+    pub(crate) fn await_ends(&self, group: u32) {
+        let Some(lot) = self.open_ends(group) else {
+            return;
+        };
+        while self.commitment(group, lot) == Commitment::Pending {
+            std::thread::sleep(ENDS_LOOK);
+        }
     }
 
     fn with_open_ends<T>(&self, group: u32, then: impl FnOnce(&mut OpenEnds) -> T) -> Option<T> {

@@ -168,11 +168,17 @@ impl Node {
 
     /// The one door for change. When it is answered, no node of a majority serves without it.
     pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
-        let Ok((index, outcome)) = self.metadata.propose(change).await else {
+        let placed = self.placed(change);
+        let Ok((index, outcome)) = self
+            .metadata
+            .propose(placed.as_ref().unwrap_or(change))
+            .await
+        else {
             return Err(self.failure.refusal());
         };
-        if outcome.is_ok() {
+        if let Ok(outcome) = &outcome {
             self.is_known(index).await;
+            self.shaped(outcome).await;
         }
         outcome
     }

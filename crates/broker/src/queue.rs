@@ -669,6 +669,13 @@ impl Queue {
         self.while_cold(|state| state.machine.set_rules(clock::now(), settings));
     }
 
+    /// Nobody is late, and no queue unused, because somebody has set the clock.
+    pub(crate) fn clock_was_set(self: &Arc<Self>, node: &Node) {
+        let mut state = self.state.lock_cold();
+        state.machine.clock_was_set(clock::now());
+        self.schedule(node, &mut state);
+    }
+
     /// A deadline of the queue has come.
     pub(crate) fn on_deadline(self: &Arc<Self>, node: &Node) {
         let mut after = After::default();

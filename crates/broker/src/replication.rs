@@ -14,6 +14,7 @@ pub(crate) mod calls;
 pub(crate) mod enquiry;
 mod errands;
 mod figures;
+mod group_size;
 mod install;
 mod inward;
 mod known;
@@ -129,6 +130,8 @@ pub(crate) struct Replication {
     groups: OnceLock<Vec<Arc<RaftGroup<QueueGroup>>>>,
     pub(crate) attachments: DashMap<ConsumerId, Attachment>,
     calls: calls::Calls,
+    /// With the version of the metadata that they are of.
+    demands: Mutex<(u64, group_size::Demands)>,
     aftermath: aftermath::Aftermath,
     unsent: attachment::Unsent,
     inward: inward::Guests,
@@ -187,6 +190,7 @@ impl Replication {
             groups: OnceLock::new(),
             attachments: DashMap::new(),
             calls: calls::Calls::default(),
+            demands: Mutex::default(),
             aftermath: aftermath::Aftermath::default(),
             unsent: attachment::Unsent::default(),
             inward: inward::Guests::default(),
@@ -557,9 +561,14 @@ impl Replication {
         self.links.is_up(node) && !self.drained.lock().contains(&node)
     }
 
-    /// How many groups this node leads.
+    /// How many groups this node leads that have other members.
     fn led(&self) -> usize {
-        let groups = self.groups().filter(|group| group.is_leading()).count();
+        let groups = self
+            .groups()
+            .filter(|group| {
+                group.is_leading() && cluster::ReplicaGroup::status(&***group).members.len() > 1
+            })
+            .count();
         let metadata = self.metadata().is_some_and(|group| group.is_leading());
         groups + usize::from(metadata)
     }

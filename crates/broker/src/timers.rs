@@ -57,9 +57,20 @@ impl Timers {
 /// Calls the queues when they are due, for as long as the node lives. The node is not held while
 /// the task sleeps.
 pub(crate) async fn run(timers: Arc<Timers>, node: Weak<Node>) {
+    let mut watch = clock::Watch::new();
     loop {
         let Some(alive) = node.upgrade() else { return };
-        for id in timers.due(clock::now()) {
+        let (now, has_jumped) = watch.look();
+        if has_jumped {
+            tracing::warn!(
+                "the clock was set: timeouts of deliveries and of unused queues begin anew; messages expire by the new time"
+            );
+            alive
+                .all_queues()
+                .iter()
+                .for_each(|queue| queue.clock_was_set(&alive));
+        }
+        for id in timers.due(now) {
             if let Some(queue) = alive.queue(id) {
                 queue.on_deadline(&alive);
             }

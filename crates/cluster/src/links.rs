@@ -321,7 +321,7 @@ impl Links {
 
     /// Sends a frame and waits for the reply, for ever: the caller sets the limit.
     pub(crate) async fn call(
-        &self,
+        self: &Arc<Self>,
         to: NodeId,
         kind: Kind,
         group: StreamId,
@@ -336,9 +336,9 @@ impl Links {
 
     /// A call whose frames the caller sends itself.
     pub(crate) fn expect(
-        &self,
+        self: &Arc<Self>,
         to: NodeId,
-    ) -> Result<(Call<'_>, oneshot::Receiver<Bytes>), Unreachable> {
+    ) -> Result<(Call, oneshot::Receiver<Bytes>), Unreachable> {
         let number = self.number();
         let (reply, answer) = oneshot::channel();
         let mut calls = self.calls.lock();
@@ -346,14 +346,14 @@ impl Links {
             return Err(Unreachable(to));
         }
         calls.insert(number, reply);
-        Ok((Call(number, self), answer))
+        Ok((Call(number, Arc::clone(self)), answer))
     }
 }
 
 /// The number of a call; it is forgotten when this is dropped.
-pub(crate) struct Call<'a>(pub(crate) u64, &'a Links);
+pub(crate) struct Call(pub(crate) u64, Arc<Links>);
 
-impl Drop for Call<'_> {
+impl Drop for Call {
     fn drop(&mut self) {
         self.1.calls.lock().remove(&self.0);
     }

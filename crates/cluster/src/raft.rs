@@ -5,6 +5,7 @@
 
 mod adapter;
 mod alone;
+mod appending;
 mod arriving;
 mod control;
 mod election;

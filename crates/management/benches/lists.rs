@@ -126,6 +126,7 @@ fn declare(broker: &Broker, number: usize) -> std::pin::Pin<Box<dyn Future<Outpu
         user: None,
         node: Default::default(),
         groups: broker.group_count(),
+        group: None,
     };
     Box::pin(async move {
         let change = MetadataChange::DeclareQueue(declaration);

@@ -21,7 +21,7 @@ use crate::server::Peer;
 use crate::state::Api;
 
 /// A user that may use the HTTP API.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Caller {
     pub(crate) user: UserName,
     pub(crate) tags: Vec<Box<str>>,

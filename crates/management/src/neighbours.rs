@@ -4,6 +4,8 @@
 //! A node that takes too long, or runs the release before, is missing in the answer. Who may ask was found
 //! out by the node that was asked by the caller.
 
+use std::time::Duration;
+
 use broker::observe::Informant;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::list::ListQuery;
-use crate::routes::{self, consumers::Which};
+use crate::routes::{self, consumers::Which, messages::errand::Errand};
 use crate::state::{Api, WeakApi};
 
 /// What a node can be asked.
@@ -30,6 +32,8 @@ pub(crate) enum Question {
         vhost: String,
         queue: String,
     },
+    /// Work on the messages of a queue, for the node that decides in it.
+    Errand(Box<Errand>),
     /// How many connections and channels there are.
     ClientTotals,
     /// Closes the connection of this name.
@@ -87,6 +91,21 @@ pub(crate) async fn ask_number(
     answer.map_or_else(Vec::new, |answer| rows(&answer))
 }
 
+/// The same for what takes its time.
+pub(crate) async fn ask_within(
+    api: &Api,
+    node: u64,
+    question: Question,
+    query: &ListQuery,
+    patience: Duration,
+) -> Vec<Value> {
+    let answer = api
+        .broker()
+        .ask_node_within(node, asked(question, None, query), patience)
+        .await;
+    answer.map_or_else(Vec::new, |answer| rows(&answer))
+}
+
 fn asked(question: Question, user: Option<&str>, query: &ListQuery) -> Bytes {
     let asked = Asked {
         question,
@@ -139,6 +158,7 @@ async fn answer(api: Api, asked: Asked) -> Vec<Value> {
         Question::Why { vhost, queue } => {
             return routes::insight::own_why(api, &vhost, &queue).await;
         }
+        Question::Errand(errand) => return errand.run_for_neighbour(api, query).await,
         _ => {}
     }
     let shown = tokio::task::spawn_blocking(move || {
@@ -150,7 +170,7 @@ async fn answer(api: Api, asked: Asked) -> Vec<Value> {
             Question::Channel(name) => routes::clients::own_channel(&api, user, &name, &query),
             Question::Consumers(which) => routes::consumers::own_parts(&api, &which),
             Question::ClientTotals => vec![routes::overview::client_totals(&api, user)],
-            Question::Close { .. } | Question::Why { .. } => Vec::new(),
+            Question::Close { .. } | Question::Why { .. } | Question::Errand(_) => Vec::new(),
         }
     });
     shown.await.unwrap_or_default()

@@ -14,7 +14,7 @@ mod incidents;
 pub(crate) mod insight;
 mod limits;
 mod logins;
-mod messages;
+pub(crate) mod messages;
 pub(crate) mod nodes;
 mod openapi;
 pub(crate) mod overview;

@@ -25,7 +25,11 @@ fn main() -> ExitCode {
             .init();
     }
     let steps = u32::try_from(steps).unwrap_or(u32::MAX);
-    let faults = Faults { nodes, steps };
+    let faults = Faults {
+        nodes,
+        steps,
+        ..Faults::default()
+    };
     let (mut failed, mut confirmed, mut crashes, mut cuts) = (0, 0, 0, 0);
     for seed in first..first.saturating_add(count) {
         let restless = seed.is_multiple_of(10).then(|| run_restless(seed));

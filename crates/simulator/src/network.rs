@@ -17,6 +17,8 @@ pub(crate) struct Weather {
     pub(crate) lost_per_mille: u32,
     pub(crate) reordered_per_mille: u32,
     pub(crate) delay_ms_max: u64,
+    /// What every frame takes besides.
+    pub(crate) distance_ms: u64,
 }
 
 pub(crate) struct Network {
@@ -102,12 +104,13 @@ impl Network {
             lost_per_mille,
             reordered_per_mille,
             delay_ms_max,
+            distance_ms,
         } = state.weather;
         let lost = state.dice.random_range(0..1000) < lost_per_mille;
         if lost || state.cut.contains(&(from, to)) {
             return true;
         }
-        let delay = state.dice.random_range(0..=delay_ms_max);
+        let delay = distance_ms + state.dice.random_range(0..=delay_ms_max);
         let mut at = Instant::now() + Duration::from_millis(delay);
         let busy = state.busy.get(&(from, to)).copied().unwrap_or(at);
         if state.dice.random_range(0..1000) >= reordered_per_mille {

@@ -39,6 +39,8 @@ pub struct Faults {
     pub nodes: u64,
     /// Steps of the phase of faults; each is a proposal or a fault.
     pub steps: u32,
+    /// The least time from one member to another.
+    pub distance_ms: u64,
 }
 
 impl Default for Faults {
@@ -46,6 +48,7 @@ impl Default for Faults {
         Self {
             nodes: 3,
             steps: 150,
+            distance_ms: 0,
         }
     }
 }
@@ -149,6 +152,7 @@ impl Cluster {
                 false => dice.random_range(1..100),
             },
             delay_ms_max: dice.random_range(1..40),
+            distance_ms: faults.distance_ms,
         };
         let network = Network::new(dice_of(&mut dice), weather);
         Self {
@@ -245,14 +249,17 @@ impl Cluster {
     /// Proposes through this node until something is confirmed.
     async fn confirm_one(&mut self, node: u64, patience: Duration) -> Result<(), Violation> {
         let end = Instant::now() + patience;
-        let mut last = None;
-        while !last.is_some_and(|ticket| self.oracle.is_confirmed(ticket)) {
+        let mut tickets = Vec::new();
+        while !tickets
+            .iter()
+            .any(|ticket| self.oracle.is_confirmed(*ticket))
+        {
             if Instant::now() > end {
                 return Err(Violation::Stuck {
                     what: "no proposal is confirmed",
                 });
             }
-            last = self.propose(node).or(last);
+            tickets.extend(self.propose(node));
             sleep(Duration::from_millis(500)).await;
         }
         Ok(())

@@ -37,8 +37,20 @@ fn five_members_keep_one_history_and_lose_nothing_confirmed() {
     let faults = Faults {
         nodes: 5,
         steps: 100,
+        ..Faults::default()
     };
     play(1000..1060, faults);
+}
+
+#[test]
+fn members_may_be_further_apart_than_a_heartbeat() {
+    play(
+        1..31,
+        Faults {
+            distance_ms: 130,
+            ..Faults::default()
+        },
+    );
 }
 
 #[test]

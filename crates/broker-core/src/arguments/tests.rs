@@ -28,6 +28,7 @@ fn declare(kind: &str, entries: Vec<(&'static str, Value)>) -> Result<(), String
         user: None,
         node: NodeId(0),
         groups: 1,
+        group: None,
     };
     match metadata.apply(&MetadataChange::DeclareQueue(declaration)) {
         Ok(_) => Ok(()),

@@ -345,6 +345,7 @@ impl<'a> Import<'a> {
                         user: None,
                         node: self.place.node,
                         groups: self.place.groups,
+                        group: None,
                     }));
             }
         }

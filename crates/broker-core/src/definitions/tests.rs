@@ -226,6 +226,7 @@ fn what_belongs_to_a_connection_is_left_out() {
         user: None,
         node: NodeId(0),
         groups: 1,
+        group: None,
     });
     let bind = MetadataChange::Bind {
         vhost: "/".into(),

@@ -232,6 +232,9 @@ pub struct QueueDeclaration {
     /// How many replica groups there are; a quorum queue joins one of them. At least 1.
     #[serde(default = "one_group")]
     pub groups: u32,
+    /// The very group that it joins, from 0, where the node that asks has chosen one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<u32>,
 }
 
 fn one_group() -> u32 {

@@ -148,7 +148,9 @@ impl Metadata {
             declared_by: wanted.user.clone(),
             auto_delete: wanted.auto_delete,
             arguments: with_type(&wanted.arguments, kind),
-            group: group_of(id, kind, wanted.groups),
+            group: wanted
+                .group
+                .unwrap_or_else(|| group_of(id, kind, wanted.groups)),
             home: wanted.node,
             policy: None,
             operator_policy: None,

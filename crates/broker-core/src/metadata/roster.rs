@@ -25,6 +25,9 @@ pub struct Roster {
     /// Groups that lost a member so since a node joined or was forgotten.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     shrunk: BTreeSet<u32>,
+    /// Groups that an operator has put a node in.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    grown: BTreeSet<u32>,
 }
 
 impl Roster {
@@ -44,9 +47,15 @@ impl Roster {
         !self.shrunk.contains(&group) && !self.unwanted.contains(&(group, node))
     }
 
+    /// Whether a replica group with too many members may let some go unasked.
+    pub fn may_let_go(&self, group: u32) -> bool {
+        !self.grown.contains(&group)
+    }
+
     pub(super) fn set_member(&mut self, group: u32, node: NodeId, is_wanted: bool) {
         if is_wanted {
             self.unwanted.remove(&(group, node));
+            self.grown.insert(group);
         } else {
             self.unwanted.insert((group, node));
             self.shrunk.insert(group);

@@ -179,6 +179,14 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
+    /// The clock was set: for how long deliveries are out and the queue is unused counts from now. Costs a pass over the
+    /// deliveries.
+    pub fn clock_was_set(&mut self, now: Timestamp) {
+        self.holds.begin_anew(now);
+        self.last_used = now;
+        self.late_from = self.earliest_late();
+    }
+
     /// Timeouts have changed: leases without their own follow, and the next late moment is
     /// looked for again.
     pub(super) fn reset_timeouts(&mut self) {

@@ -77,6 +77,11 @@ impl Holds {
         }
     }
 
+    /// All are held since this moment.
+    pub(super) fn begin_anew(&mut self, now: Timestamp) {
+        self.slots.iter_mut().for_each(|hold| hold.since = now);
+    }
+
     /// A live hold.
     #[inline]
     pub(super) fn get(&self, at: u32) -> &Hold {

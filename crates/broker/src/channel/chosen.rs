@@ -1,16 +1,21 @@
 //! Messages that an operator chose are held by a channel, so that they can be moved: nobody else
 //! gets them meanwhile, and what is not moved goes back when the channel ends.
 
+use std::sync::Arc;
+
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, ReturnCause, Settlement};
 
 use super::Channel;
+use crate::queue::Queue;
 
 impl Channel {
     /// Holds those of these messages that are ready. Answers which; the others are gone, or in
     /// somebody's hands.
     pub fn hold_chosen(&mut self, queue: QueueId, entries: &[u64]) -> Vec<u64> {
-        let Some(queue) = self.node.queue(queue) else {
+        let decides =
+            |queue: &Arc<Queue>| !self.node.is_away(queue) && !self.node.calls_roll(queue.lane);
+        let Some(queue) = self.node.queue(queue).filter(decides) else {
             return Vec::new();
         };
         self.holder.deliveries.lock().touch(queue.id);

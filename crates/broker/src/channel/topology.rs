@@ -333,6 +333,7 @@ impl Channel {
             user: Some(self.holder.session.options.user.clone()),
             node: self.node.core_node(),
             groups: self.node.options.groups,
+            group: None,
         };
         if declaration.exclusive {
             self.holder

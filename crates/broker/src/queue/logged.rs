@@ -62,8 +62,14 @@ impl Queue {
             return;
         }
         let state = self.state.lock_cold();
-        // A queue that nobody has asked for keeps the mark of its last life.
-        if state.cold.is_none() && state.ledger.handed_out_index() > 0 {
+        // A queue that nobody has asked for keeps the mark of its last life; so does one with clients of other nodes.
+        if state.cold.is_none()
+            && !state
+                .holders
+                .values()
+                .any(|holder| holder.session.is_guest())
+            && state.ledger.handed_out_index() > 0
+        {
             node.groups.handed_out(group, self.id, 0);
         }
     }

@@ -389,7 +389,12 @@ impl Node {
     }
 
     pub(crate) fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause) {
-        if let Place::At(node) = self.place(queue) {
+        let leaders = match self.place(queue) {
+            Place::At(node) => vec![node],
+            // It may only be this node that does not know who leads.
+            Place::Nowhere | Place::Here => self.other_nodes(),
+        };
+        for node in leaders {
             self.say(
                 node,
                 &Wire::Detach {

@@ -107,8 +107,11 @@ impl Replication {
         }
     }
 
+    /// Without the spare ones, which are empty as a rule.
     fn seen_groups(&self) -> Vec<Led> {
+        let usual = super::group_size::spare(self.groups().count() as u32).start;
         self.groups()
+            .take(usual as usize)
             .map(|group| {
                 let status = group.status();
                 let online = status.members.iter().copied();

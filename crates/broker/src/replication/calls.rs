@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::wire::{self, Answer, Call, Wire, WireFault, WireMessage};
 use crate::bounds::REMOTE_CALL_MS_MAX;
-use crate::groups::LOCAL_LANE;
+use crate::groups::{ENDS_LOOK, LOCAL_LANE};
 use crate::holder::Holder;
 use crate::long_work;
 use crate::node::Node;
@@ -30,9 +30,6 @@ use crate::record::NewMessage;
 /// How soon a leader is looked for again: at first it has most likely not heard yet of a queue that is new.
 const SEARCH_AFTER_MIN: Duration = Duration::from_millis(1);
 const SEARCH_AFTER_MAX: Duration = Duration::from_millis(50);
-
-/// How often whoever waits for ends of messages looks whether they are committed.
-pub(super) const ENDS_LOOK: Duration = Duration::from_millis(1);
 
 /// Which node decides in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

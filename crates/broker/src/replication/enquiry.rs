@@ -38,13 +38,24 @@ impl Broker {
 
     /// Asks one other node; `None` when it does not answer in time.
     pub async fn ask_node(&self, node: u64, question: Bytes) -> Option<Bytes> {
+        self.ask_node_within(node, question, Duration::from_millis(ENQUIRY_MS_MAX))
+            .await
+    }
+
+    /// The same for what takes its time.
+    pub async fn ask_node_within(
+        &self,
+        node: u64,
+        question: Bytes,
+        patience: Duration,
+    ) -> Option<Bytes> {
         let node = NodeId(node);
         let links = &self.node().replication.as_ref()?.links;
         // A program of the release before would not understand it.
         if !links.is_up(node) || !links.has(node, Skill::RollCalls) {
             return None;
         }
-        let patience = Duration::from_millis(ENQUIRY_MS_MAX);
+
         let asked = self
             .node()
             .ask_within(node, QueueId(0), Call::Tell(question), patience);

@@ -4,6 +4,7 @@
 //! carry the entry's number in place of a delivery tag, which the channel's own node gives.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -237,7 +238,8 @@ impl Node {
     /// The queue, if this node decides in it.
     fn led(&self, queue: u64) -> Option<Arc<Queue>> {
         let queue = self.queue(QueueId(queue))?;
-        (self.place(&queue) == Place::Here).then_some(queue)
+        let is_ending = self.replication.as_ref()?.is_ending.load(Ordering::Acquire);
+        (self.place(&queue) == Place::Here && !is_ending).then_some(queue)
     }
 
     fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
@@ -283,7 +285,9 @@ impl Node {
             // These take their time, and are answered by others.
             Call::Tell(_) | Call::Purge => Answer::Fault(WireFault::NotHere),
             // Asked again soon.
-            Call::Get { .. } if self.calls_roll(queue.lane) => Answer::Fault(WireFault::NotHere),
+            Call::Get { .. } if self.calls_roll(queue.lane) || self.is_starting() => {
+                Answer::Fault(WireFault::NotHere)
+            }
             Call::Get { holder, no_ack } => self.guest_get(from, &queue, holder, no_ack),
             Call::Attach(attach) => {
                 self.guest_attach(from, &queue, &attach, attach.consumer.id.to_string())

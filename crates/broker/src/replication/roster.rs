@@ -15,6 +15,7 @@ use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
 use cluster::{Acquaintance, GroupStatus, MemberChange, NodeId, ReplicaGroup, Skill, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
+use super::group_size::spare;
 use super::{ClusterMember, Replication};
 use crate::broker::Broker;
 use crate::node::Node;
@@ -281,34 +282,61 @@ impl Replication {
         if status.leader == Some(self.me()) {
             self.write_down_founders(node);
             // Every node is a member of this one.
-            self.change_if_due(
-                "metadata",
-                &**metadata,
+            if let Some(change) = next_change(
                 &status,
+                &nodes,
                 nodes.len(),
-                |_| true,
+                |node| self.links.is_up(node),
                 |_| 0,
-            );
-        }
-        let groups: Vec<GroupStatus> = self.groups().map(|group| group.status()).collect();
-        let load = |node: NodeId| {
-            let has = groups.iter().filter(|group| group.members.contains(&node));
-            has.count()
-        };
-        for ((number, group), status) in (1..).zip(self.groups()).zip(&groups) {
-            if status.leader == Some(self.me()) {
-                let is_wanted = |other: NodeId| {
-                    node.is_up_to_date()
-                        && node
-                            .metadata
-                            .read()
-                            .roster()
-                            .may_take_in(number, CoreNodeId(other.0))
-                };
-                let (what, size) = (format!("group {number}"), self.options.group_size);
-                self.change_if_due(&what, &**group, status, size, is_wanted, load);
+            ) {
+                self.change("metadata", &**metadata, change);
             }
         }
+        for (number, group) in (1..)
+            .zip(self.groups())
+            .filter(|(_, group)| group.is_leading())
+        {
+            if node.is_up_to_date()
+                && let Some(change) = self.next_change_of(node, number)
+            {
+                self.change(&format!("group {number}"), &**group, change);
+            }
+        }
+    }
+
+    /// What is due about the members of a replica group.
+    pub(super) fn next_change_of(&self, node: &Node, number: u32) -> Option<MemberChange> {
+        let status = self.group(number)?.status();
+        let demand = self.demands(node).get(&(number - 1)).copied();
+        let size = demand.map_or(self.size_for(None), |demand| demand.size);
+        let roster = node.metadata.read().roster().clone();
+        let may_join =
+            |other: NodeId| !node.is_gone(other) && roster.may_take_in(number, CoreNodeId(other.0));
+        let load = |other| {
+            self.groups()
+                .filter(|group| group.status().members.contains(&other))
+                .count()
+        };
+        next_change(&status, &self.nodes.numbers(), size, may_join, load).or_else(|| {
+            let is_spare = spare(node.options.groups).contains(&(number - 1));
+            let has_surplus = size < self.size_for(None) && status.members.len() > size;
+            let home = demand
+                .filter(|_| is_spare && has_surplus && roster.may_let_go(number))?
+                .home;
+            let worth = |member: &NodeId| {
+                (
+                    !node.is_gone(*member),
+                    *member == home,
+                    Some(*member) == status.leader,
+                )
+            };
+            status
+                .members
+                .iter()
+                .copied()
+                .min_by_key(worth)
+                .map(MemberChange::Remove)
+        })
     }
 
     /// Whether every node runs a program that understands what is written down about this one. A program of
@@ -339,25 +367,13 @@ impl Replication {
         }
     }
 
-    fn change_if_due<C>(
-        &self,
-        what: &str,
-        group: &dyn ReplicaGroup<C>,
-        status: &GroupStatus,
-        size: usize,
-        is_wanted: impl Fn(NodeId) -> bool,
-        load: impl Fn(NodeId) -> usize,
-    ) {
-        let nodes = self.nodes.numbers();
-        let may_join = |node: NodeId| self.links.is_up(node) && is_wanted(node);
-        let Some(change) = next_change(status, &nodes, size, may_join, load) else {
+    /// A leader that has to go hands over first; the next one does the rest.
+    fn change<C>(&self, what: &str, group: &dyn ReplicaGroup<C>, change: MemberChange) {
+        if change == MemberChange::Remove(self.me()) {
+            self.give_up(group);
             return;
-        };
-        tracing::info!(
-            group = what,
-            ?change,
-            "members change with the nodes of the cluster"
-        );
+        }
+        tracing::info!(group = what, ?change, "members change");
         if let Err(error) = group.change_members(change) {
             tracing::warn!(group = what, %error, "the members stay as they are");
         }

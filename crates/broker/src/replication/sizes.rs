@@ -71,9 +71,10 @@ impl Node {
         if queue.gate.is_free() || !replication.links.has(to, Skill::RollCalls) {
             return;
         }
+        // Under the lock, so that an older size does not pass a newer one.
+        let mut told = replication.told.0.lock();
         let size = size(queue);
-        let before = replication.told.0.lock().insert((queue.id, to), size);
-        if before != Some(size) {
+        if told.insert((queue.id, to), size) != Some(size) {
             self.say_size(to, queue.id, size);
         }
     }
@@ -95,21 +96,10 @@ impl Node {
         let Some(replication) = &self.replication else {
             return;
         };
-        let told: Vec<_> = {
-            let told = replication.told.0.lock();
-            told.iter().map(|(to, size)| (*to, *size)).collect()
-        };
-        for ((id, to), before) in told {
-            let now = self
-                .queue(id)
-                .filter(|queue| !self.is_away(queue))
-                .map(|queue| size(&queue));
-            match now {
-                Some(now) if now != before => {
-                    replication.told.0.lock().insert((id, to), now);
-                    self.say_size(to, id, now);
-                }
-                Some(_) => {}
+        let told = Vec::from_iter(replication.told.0.lock().keys().copied());
+        for (id, to) in told {
+            match self.queue(id).filter(|queue| !self.is_away(queue)) {
+                Some(queue) => self.tell_size(to, &queue),
                 None => drop(replication.told.0.lock().remove(&(id, to))),
             }
         }

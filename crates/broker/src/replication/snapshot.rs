@@ -13,10 +13,9 @@ use broker_core::settings::QueueSettings;
 use bytes::Bytes;
 use cluster::{Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
-use storage::{Commitment, Run, StorageError, StreamId, Tier};
+use storage::{Run, StorageError, Tier};
 use thiserror::Error;
 
-use super::calls::ENDS_LOOK;
 use super::install::{install_group, install_metadata};
 use crate::apply::QueueGroup;
 use crate::content::Content;
@@ -121,7 +120,10 @@ impl SnapshotMachine for QueueGroup {
             }
         }
         out.flush(chunk)?;
-        await_ends(&node, self.stream());
+        // It leaves out what has ended here. If that is overdue, it may be the receiver that the majority lacks.
+        group_of(self.stream())
+            .into_iter()
+            .for_each(|group| node.groups.await_ends(group));
         Ok(0)
     }
 
@@ -137,18 +139,6 @@ impl SnapshotMachine for QueueGroup {
     ) -> Result<(), SnapshotError> {
         let node = self.node().ok_or(SnapshotError::Gone)?;
         install_group(&node, self.stream(), index, chunks)
-    }
-}
-
-/// A snapshot leaves out what has ended here. Not waited for beyond their time: it may be the receiver that the majority
-/// lacks.
-fn await_ends(node: &Node, stream: StreamId) {
-    if let Some(group) = group_of(stream)
-        && let Some(lot) = node.groups.open_ends(group)
-    {
-        while node.groups.commitment(group, lot) == Commitment::Pending {
-            std::thread::sleep(ENDS_LOOK);
-        }
     }
 }
 

@@ -102,6 +102,14 @@ impl Frame {
         frame.into()
     }
 
+    /// Whether the sender of this written frame keeps what it says, and tries again when a link has no room.
+    pub(crate) fn can_wait(frame: &[u8]) -> bool {
+        matches!(
+            frame.first().copied().and_then(Kind::of),
+            Some(Kind::Append | Kind::Snapshot | Kind::Propose | Kind::ProposeInTerm)
+        )
+    }
+
     pub(crate) fn parse(mut bytes: Bytes) -> Option<Self> {
         if bytes.len() < HEADER_BYTES {
             return None;

@@ -30,11 +30,13 @@ use super::security::{Clear, LinkSecurity, LinkStream};
 use super::{Acquaintance, Links, Transport};
 use crate::group::NodeId;
 
-/// Bytes that wait for one node. Full when it reads nothing for a while: then frames are dropped,
-/// which replication makes up for.
+/// Bytes that wait for one node. Full when it reads nothing for a while: then frames are refused
+/// that can wait.
 const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Nobody says the others again as long as the link holds, so beyond this it breaks.
+const FLOODED_BYTES: usize = 1 << 30;
 /// Longest frame: a batch at its largest, and then some.
-const FRAME_BYTES_MAX: usize = 256 << 20;
+const FRAME_BYTES_MAX: usize = 576 << 20;
 /// Somebody may have stopped because so much waited.
 const MUCH_BYTES: usize = 512 << 10;
 const READ_BYTES: usize = 256 << 10;
@@ -134,6 +136,7 @@ pub(super) struct Peer {
     address: String,
     waiting: Mutex<Waiting>,
     arrived: Notify,
+    flooded: Notify,
     up: AtomicBool,
     /// Whether the link goes through another node.
     is_relayed: AtomicBool,
@@ -245,6 +248,7 @@ impl Peer {
             address,
             waiting: Mutex::default(),
             arrived: Notify::new(),
+            flooded: Notify::new(),
             up: AtomicBool::new(false),
             is_relayed: AtomicBool::new(false),
             found_at: Mutex::default(),
@@ -273,7 +277,14 @@ impl Peer {
     fn push(&self, frame: Bytes) -> bool {
         let mut waiting = self.waiting.lock();
         // Under the lock, so that nothing is left behind from before a link broke.
-        if !self.up.load(Ordering::Acquire) || waiting.bytes > WAITING_BYTES_MAX {
+        if !self.up.load(Ordering::Acquire)
+            || waiting.bytes > WAITING_BYTES_MAX && super::Frame::can_wait(&frame)
+        {
+            return false;
+        }
+        if waiting.bytes > FLOODED_BYTES {
+            self.up.store(false, Ordering::Release);
+            self.flooded.notify_one();
             return false;
         }
         waiting.bytes += frame.len();
@@ -479,6 +490,9 @@ async fn write_link(
                 links.drained();
             }
             out.clear();
+            if out.capacity() > WAITING_BYTES_MAX {
+                out = BytesMut::new();
+            }
         }
     };
     let straight = async {
@@ -489,6 +503,7 @@ async fn write_link(
     };
     let next = tokio::select! {
         () = echo => None,
+        () = peer.flooded.notified() => None,
         () = writing => None,
         stream = straight => Some(stream),
     };

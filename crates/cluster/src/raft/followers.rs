@@ -16,7 +16,9 @@ pub(super) struct Followers(Arc<Mutex<BTreeMap<u64, (u64, Instant)>>>);
 
 impl Followers {
     pub(super) fn accepted(&self, member: u64, term: u64, sent_at: Instant) {
-        self.0.lock().insert(member, (term, sent_at));
+        let mut seen = self.0.lock();
+        let last = seen.entry(member).or_insert((term, sent_at));
+        *last = (term, sent_at).max(*last);
     }
 
     /// Whether the leader and those who followed it within the lease are most of the voters.

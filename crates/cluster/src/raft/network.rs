@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::StreamId;
 use tokio::sync::{RwLock, mpsc};
-use tokio::time::Instant;
 
+use super::appending::Appending;
 use super::followers::Followers;
 use super::hand_over::Leave;
 use super::types::{Chunks, SnapshotMeta, TypeConfig, Vote};
@@ -58,6 +58,8 @@ pub(super) struct Member {
     followers: Followers,
     sending: Sending,
     to: NodeId,
+    heartbeat: Option<Appending>,
+    entries: Option<Appending>,
 }
 
 /// A piece of a snapshot.
@@ -90,6 +92,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             followers: self.followers.clone(),
             sending: Arc::clone(&self.sending),
             to: NodeId(target),
+            heartbeat: None,
+            entries: None,
         }
     }
 }
@@ -102,9 +106,16 @@ impl Member {
     ) -> Result<A, CallError<openraft::error::Infallible>> {
         let body = question.map_err(|error| NetworkError::new(&error))?;
         let answer = self.links.call(self.to, kind, self.stream, &body).await;
-        let answer = answer.map_err(|error| NotReachable::new(&error))?;
+        self.read(&answer.map_err(|error| NotReachable::new(&error))?)
+    }
+
+    #[allow(clippy::result_large_err, reason = "openraft's own type")]
+    fn read<A: DeserializeOwned>(
+        &self,
+        answer: &[u8],
+    ) -> Result<A, CallError<openraft::error::Infallible>> {
         let answer: Result<A, RaftError<u64>> =
-            postcard::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
+            postcard::from_bytes(answer).map_err(|error| NetworkError::new(&error))?;
         answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.to.0, error)))
     }
 
@@ -174,13 +185,30 @@ impl RaftNetwork<TypeConfig> for Member {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError<openraft::error::Infallible>> {
-        let sent_at = Instant::now();
-        let answer = self
-            .call(Kind::Append, postcard::to_stdvec(&request))
-            .await?;
+        let to = self.to;
+        let unreachable = || NotReachable::new(&crate::links::Unreachable(to));
+        let slot = match request.entries.is_empty() {
+            true => &mut self.heartbeat,
+            false => &mut self.entries,
+        };
+        let mut call =
+            Appending::of(&request, slot.take(), &self.links, to).map_err(|_| unreachable())?;
+        if call.is_to_be_sent() {
+            let body = postcard::to_stdvec(&request).map_err(|error| NetworkError::new(&error))?;
+            if !self
+                .links
+                .send(to, Kind::Append, self.stream, call.call.0, &body)
+            {
+                return Err(unreachable().into());
+            }
+            call.sent(body.len());
+        }
+        let answer = (&mut slot.insert(call).answer).await;
+        let (call, answer) = slot.take().zip(answer.ok()).ok_or_else(unreachable)?;
+        let answer = call.meaning(self.read(&answer)?, &request);
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             let term = request.vote.leader_id().get_term();
-            self.followers.accepted(self.to.0, term, sent_at);
+            self.followers.accepted(self.to.0, term, call.since);
         }
         Ok(answer)
     }

@@ -1,5 +1,6 @@
 //! Publishing and getting single messages, for people who look what is going on.
 
+pub(crate) mod errand;
 mod peek;
 mod properties;
 mod relocate;

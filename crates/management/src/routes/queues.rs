@@ -225,6 +225,7 @@ async fn put(
         user: Some(caller.user.clone()),
         node: Default::default(),
         groups: api.broker().group_count(),
+        group: None,
     };
     Ok(put_answer(
         &api.apply(MetadataChange::DeclareQueue(declaration)).await?,

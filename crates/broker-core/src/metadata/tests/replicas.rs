@@ -40,6 +40,7 @@ fn declare_queue() -> impl Strategy<Value = MetadataChange> {
                 user: None,
                 node: NodeId(0),
                 groups: 4,
+                group: None,
             })
         })
 }

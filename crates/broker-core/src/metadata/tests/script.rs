@@ -387,6 +387,7 @@ impl Stage {
             user: words.after("by").map(UserName::new),
             node: NodeId(0),
             groups: 8,
+            group: None,
             vhost: Self::vhost_name(words),
             queue: QueueName::new(words.next()),
             arguments: std::mem::take(&mut words.arguments),

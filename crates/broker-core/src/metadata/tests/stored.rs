@@ -68,6 +68,7 @@ fn ids_are_never_given_twice_even_after_a_restore() {
         user: None,
         node: NodeId(0),
         groups: 3,
+        group: None,
     });
     let delete = MetadataChange::DeleteQueue(QueueDeletion {
         vhost,

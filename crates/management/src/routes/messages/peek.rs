@@ -1,15 +1,17 @@
 //! Messages looked at where they are, and those that are handed out.
 
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::response::Response;
 use broker::observe::{MessageState, Which};
-use broker_core::metadata::QueueId;
-use broker_core::permission::Operation;
+use broker_core::metadata::{QueueId, QueueRecord};
 use management_api::{MessageFilter, QueuedMessage};
 use serde_json::json;
 
+use super::content;
+use super::errand::{Errand, Work};
 use super::selection::{LastDeath, is_open, matches, of_query};
-use super::{content, enter};
 use crate::access::Caller;
 use crate::apart::apart;
 use crate::error::{ApiError, Result};
@@ -45,7 +47,7 @@ async fn peek(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    look(caller, path, query, api, Which::All).await
+    Errand::new(caller, path, Work::Peek).run(api, query).await
 }
 
 /// Shows the messages that are handed out, with who has them and since when.
@@ -55,24 +57,17 @@ async fn unacked(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    look(caller, path, query, api, Which::Unacked).await
+    Errand::new(caller, path, Work::Unacked)
+        .run(api, query)
+        .await
 }
 
-async fn look(
-    caller: Caller,
-    Path((vhost, queue)): Path<(String, String)>,
+pub(super) async fn look(
+    record: Arc<QueueRecord>,
     query: ListQuery,
     api: Api,
     which: Which,
 ) -> Result<Response> {
-    let vhost = enter(&api, &caller, &vhost)?;
-    let record = {
-        let metadata = api.broker().metadata();
-        let found = metadata.vhost(&vhost)?.queue(&queue).cloned();
-        let record = found.ok_or(ApiError::ObjectNotFound)?;
-        caller.permit(&metadata, &vhost, &Operation::QueueRead { queue: &queue })?;
-        record
-    };
     let number = |key, default| match query.get(key) {
         None => Ok(default),
         Some(digits) => digits

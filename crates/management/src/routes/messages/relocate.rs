@@ -5,21 +5,22 @@
 
 use axum::Json;
 use axum::extract::State;
+use axum::response::Response;
 use broker::observe::{MessageState, QueuedMessage, Which};
 use broker_core::metadata::{QueueId, QueueRecord};
-use broker_core::permission::Operation;
 use broker_core::{QueueName, VhostName};
 use management_api::{MoveReport, MoveRequest, MoveSample, MoveTarget};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::enter;
+use super::errand::{Errand, Work};
 use super::selection::{LastDeath, matches};
 use crate::access::Caller;
 use crate::apart::apart;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::internal_client::{Copy, InternalClient};
+use crate::list::ListQuery;
 use crate::methods::post;
 use crate::routes::{POST, Paths, resource};
 use crate::segments::Path;
@@ -50,12 +51,14 @@ async fn move_messages(
     path: Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
-) -> Result<Json<MoveReport>> {
+) -> Result<Response> {
     let request = parsed(body)?;
     if request.to.is_none() {
         return Err(ApiError::missing(&["to"]));
     }
-    relocate(caller, path, api, request).await
+    Errand::new(caller, path, Work::Move(request.into()))
+        .run(api, ListQuery::default())
+        .await
 }
 
 async fn redrive(
@@ -63,8 +66,10 @@ async fn redrive(
     path: Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
-) -> Result<Json<MoveReport>> {
-    relocate(caller, path, api, parsed(body)?).await
+) -> Result<Response> {
+    Errand::new(caller, path, Work::Move(parsed(body)?.into()))
+        .run(api, ListQuery::default())
+        .await
 }
 
 fn parsed(body: Body) -> Result<MoveRequest> {
@@ -90,21 +95,14 @@ fn parsed(body: Body) -> Result<MoveRequest> {
     Ok(request)
 }
 
-async fn relocate(
+pub(super) async fn relocate(
     caller: Caller,
-    Path((vhost, queue)): Path<(String, String)>,
+    record: Arc<QueueRecord>,
     api: Api,
     request: MoveRequest,
 ) -> Result<Json<MoveReport>> {
-    let vhost = enter(&api, &caller, &vhost)?;
-    let record = {
-        let metadata = api.broker().metadata();
-        let found = metadata.vhost(&vhost)?.queue(&queue).cloned();
-        let record = found.ok_or(ApiError::ObjectNotFound)?;
-        caller.permit(&metadata, &vhost, &Operation::QueueRead { queue: &queue })?;
-        check_target(&api, &vhost, request.to.as_ref())?;
-        record
-    };
+    let vhost = record.vhost.clone();
+    check_target(&api, &vhost, request.to.as_ref())?;
     let part = Part {
         api,
         vhost,
