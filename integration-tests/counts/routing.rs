@@ -105,5 +105,6 @@ fn declaration(queue: QueueName) -> QueueDeclaration {
         user: None,
         node: NodeId(0),
         groups: 8,
+        group: None,
     }
 }

@@ -13,6 +13,7 @@ mod tcp;
 
 use std::collections::HashMap;
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -103,6 +104,7 @@ pub struct Links {
     calls: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
     service: OnceLock<Weak<dyn Service>>,
     numbers: CallNumbers,
+    breaks: AtomicU64,
     runtime: Handle,
     began: Instant,
 }
@@ -130,6 +132,7 @@ impl Links {
             calls: Mutex::default(),
             service: OnceLock::new(),
             numbers: CallNumbers::default(),
+            breaks: AtomicU64::new(0),
             runtime: Handle::current(),
             began: Instant::now(),
         })
@@ -283,7 +286,13 @@ impl Links {
         self.expect_no_answers(node);
     }
 
+    /// How often frames may have been lost with a link.
+    pub(crate) fn breaks(&self) -> u64 {
+        self.breaks.load(Ordering::Relaxed)
+    }
+
     fn expect_no_answers(&self, node: NodeId) {
+        self.breaks.fetch_add(1, Ordering::Relaxed);
         let groups: Vec<_> = self.groups.read().values().cloned().collect();
         for group in groups.iter().filter_map(Weak::upgrade) {
             group.down(node);

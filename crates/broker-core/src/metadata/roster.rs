@@ -49,7 +49,7 @@ impl Roster {
 
     /// Whether a replica group with too many members may let some go unasked.
     pub fn may_let_go(&self, group: u32) -> bool {
-        !self.grown.contains(&group)
+        !self.grown.contains(&group) && !self.shrunk.contains(&group)
     }
 
     pub(super) fn set_member(&mut self, group: u32, node: NodeId, is_wanted: bool) {

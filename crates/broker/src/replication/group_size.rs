@@ -136,7 +136,10 @@ impl Node {
         else {
             return;
         };
-        if replication.size_for(record.settings.initial_group_size) == replication.size_for(None) {
+        if !outcome.created()
+            || replication.size_for(record.settings.initial_group_size)
+                == replication.size_for(None)
+        {
             return;
         }
         let end = Instant::now() + SHAPING_TIME_MAX;

@@ -325,7 +325,7 @@ impl Replication {
                 .home;
             let worth = |member: &NodeId| {
                 (
-                    !node.is_gone(*member),
+                    *member == self.me() || self.serves(*member),
                     *member == home,
                     Some(*member) == status.leader,
                 )

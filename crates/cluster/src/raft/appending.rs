@@ -32,6 +32,7 @@ pub(super) struct Appending {
     last: Option<LogId>,
     heeded_at: Instant,
     lost_at: Instant,
+    breaks: u64,
 }
 
 fn last_of(request: &Request) -> Option<LogId> {
@@ -55,7 +56,7 @@ impl Appending {
             own.previous == previous
                 && own.last <= last
                 && now < own.heeded_at + UNHEEDED_MAX
-                && links.is_up(to)
+                && own.breaks == links.breaks()
         };
         if let Some(own) = under_way.filter(serves) {
             return Ok(Self {
@@ -72,11 +73,13 @@ impl Appending {
             last,
             heeded_at: now,
             lost_at: now,
+            breaks: links.breaks(),
         })
     }
 
+    /// A heartbeat always is: the member waits for it.
     pub(super) fn is_to_be_sent(&self) -> bool {
-        self.heeded_at >= self.lost_at && self.answer.is_empty()
+        self.last == self.previous || self.heeded_at >= self.lost_at && self.answer.is_empty()
     }
 
     pub(super) fn sent(&mut self, bytes: usize) {
