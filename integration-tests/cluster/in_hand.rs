@@ -1,5 +1,7 @@
 //! What a consumer has in hand when the leader of its queue dies stays its own, whatever rules the queue has.
 
+use std::time::Duration;
+
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 
 use crate::trio::{Trio, others};
@@ -46,4 +48,45 @@ fn a_delay_that_has_passed_does_not_give_it_to_another() {
     consumer.expect_no_delivery();
     consumer.put("q", "second");
     assert_eq!(consumer.expect_texts(1), ["second"]);
+}
+
+#[test]
+fn what_a_leader_without_a_majority_handed_out_is_redelivered_and_the_rest_of_the_backlog_is_not() {
+    const MESSAGES: usize = 1_000;
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = trio.leader("q", 1);
+    let channel = trio.channel(leader);
+    channel.prefetch(1);
+    channel.consume(&ConsumerSpec::of("q"));
+    (0..MESSAGES).for_each(|number| channel.put_all("q", [number.to_string()]));
+    others(leader).iter().for_each(|node| trio.kill(*node));
+    let taken = std::iter::from_fn(|| channel.delivery_within(Duration::from_millis(300)));
+    let taken = taken.inspect(|delivery| channel.ack(delivery)).count();
+    trio.kill(leader);
+    trio.restart(&others(leader));
+    let next = trio.channel(others(leader)[0]);
+    next.consume(&ConsumerSpec::of("q"));
+    let again = next.expect_deliveries(MESSAGES);
+    let marked = again
+        .iter()
+        .take_while(|delivery| delivery.redelivered)
+        .count();
+    assert!(
+        (taken..MESSAGES / 2).contains(&marked),
+        "{taken} were taken, {marked} are marked"
+    );
+}
+
+#[test]
+fn what_was_acknowledged_before_a_channel_of_a_follower_closed_outlives_all_nodes() {
+    let mut trio = Trio::start();
+    let (leader, consumer) = consume(&trio, &QueueSpec::quorum("q"));
+    consumer.put("q", "m");
+    consumer.ack(&consumer.expect_delivery());
+    consumer.close();
+    trio.kill(leader);
+    others(leader).iter().for_each(|node| trio.kill(*node));
+    trio.restart(&[1, 2, 3]);
+    assert_eq!(trio.channel(1).ready("q"), 0);
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use integration_tests::request::queue_purge;
-use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon, say};
+use integration_tests::{
+    Channel, ConsumerSpec, Properties, Publication, QueueSpec, expect_soon, say,
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
@@ -39,7 +41,10 @@ impl Line {
     /// Publishes and waits for nothing.
     fn pour(&mut self, channel: &Channel, count: u64) {
         let numbers = self.published + 1..=self.published + count;
-        let message = |number| Publication::to_queue(&self.name, format!("{number:<BODY_BYTES$}"));
+        let message = |number| {
+            Publication::to_queue(&self.name, format!("{number:<BODY_BYTES$}"))
+                .with(Properties::persistent())
+        };
         channel.publish_at_once(&numbers.map(message).collect::<Vec<_>>());
         self.published += count;
     }
@@ -130,12 +135,15 @@ fn a_purge_that_no_majority_has_heard_of_leaves_no_trace_on_the_disk_of_its_lead
     let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
     line.fill(&trio, 1, 2 * JOURNAL_OF_MESSAGES);
     let leader = trio.leader("q", 1);
+    let mut other = Line::declare(&trio, leader, &QueueSpec::durable("other"));
     let (purging, followers) = (trio.channel(leader), others(leader));
     followers.iter().for_each(|node| trio.kill(*node));
     let answer = purging
         .connection()
         .try_call(1, &queue_purge("q"), Duration::from_secs(1));
     assert!(answer.is_none(), "{answer:?}");
+    // The files before the purge are flushed.
+    other.fill(&trio, leader, JOURNAL_OF_MESSAGES / 2);
     trio.kill(leader);
     trio.restart(&followers);
     line.fill(&trio, followers[0], 1);

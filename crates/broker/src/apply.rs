@@ -66,18 +66,8 @@ struct Contents<'a> {
     bytes: usize,
     /// Messages that go to several queues.
     shared: Vec<(u32, AtomicU32)>,
-}
-
-/// Messages that a batch says have ended, by their queues.
-pub(crate) fn ends(payload: &[u8]) -> Vec<(QueueId, Vec<EntryId>)> {
-    let commands = Commands::of(payload).into_iter().flatten();
-    let ends = commands.filter_map(|command| match command {
-        Ok(Command::Forget { queue, entries }) => {
-            Some((QueueId(queue), entries.iter().map(EntryId).collect()))
-        }
-        _ => None,
-    });
-    ends.collect()
+    /// Up to which log index messages of queues may be handed out.
+    marks: Vec<(QueueId, u64)>,
 }
 
 /// What the leader before this one decided last comes as a batch of another node.
@@ -191,11 +181,13 @@ impl QueueGroup {
             placements: Placements::with_capacity(publishes),
             bytes: 0,
             shared: Vec::new(),
+            marks: Vec::new(),
         };
         let Contents {
             placements,
             bytes,
             shared,
+            marks,
         } = &mut contents;
         let mut publishes = 0;
         let commands = match Commands::of(&entry.payload) {
@@ -230,11 +222,12 @@ impl QueueGroup {
                     publishes += 1;
                     *bytes += blob_len as usize;
                 }
-                Ok(
-                    Command::Forget { queue, .. }
-                    | Command::Returned { queue, .. }
-                    | Command::HandedOut { queue, .. },
-                ) => {
+                Ok(Command::HandedOut { queue, up_to_index }) => {
+                    node.files
+                        .note(entry.at, self.stream, entry.index, QueueId(queue));
+                    marks.push((QueueId(queue), up_to_index));
+                }
+                Ok(Command::Forget { queue, .. } | Command::Returned { queue, .. }) => {
                     node.files
                         .note(entry.at, self.stream, entry.index, QueueId(queue));
                 }
@@ -281,7 +274,16 @@ impl StateMachine for QueueGroup {
             mut placements,
             bytes,
             shared,
+            marks,
         } = self.read(&node, &entry, origin::messages(&origins));
+        for (queue, up_to_index) in marks {
+            if let Some(queue) = node
+                .queue(queue)
+                .filter(|queue| node.replicates(queue.lane))
+            {
+                queue.marked(&node, up_to_index);
+            }
+        }
         let batch = Arc::new(Batch {
             bytes: entry.payload.clone(),
             at: entry.at,

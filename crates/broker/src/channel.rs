@@ -30,15 +30,16 @@ pub use topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, Queue
 
 use crate::access::Access;
 use crate::clock;
+use crate::groups::LOCAL_LANE;
 use crate::holder::Holder;
 use crate::node::Node;
 use crate::observe::partners::Sending;
-use crate::queue::{Lane, Queue};
+use crate::queue::Queue;
 use crate::route::InlineTurn;
 use crate::route_cache::RouteCache;
 
 /// How long a channel that ends waits for its acks to be logged.
-const LOGGED_WITHIN: Duration = Duration::from_millis(500);
+const LOGGED_WITHIN: Duration = Duration::from_secs(3);
 
 /// A channel of a session. Its owner must call [`Channel::close`] when it ends.
 pub struct Channel {
@@ -197,30 +198,29 @@ impl Channel {
     /// Whoever ends a channel in order takes it that what was acknowledged is: the next leader must know, if this
     /// node dies a moment later.
     async fn log_settled(&mut self) {
-        let groups = std::mem::take(&mut self.settled_in);
-        let led = groups
-            .into_iter()
-            .filter(|group| self.node.leads(Lane::Group(*group)));
-        let led: Vec<u32> = led.collect();
-        for group in &led {
-            let (node, holder) = (&self.node, &self.holder);
-            node.groups.barrier(*group, &node.pressure, holder);
-        }
-        if !led.is_empty() {
-            // A group without its majority keeps nobody.
-            let _ = timeout(LOGGED_WITHIN, self.holder.session.all_landed()).await;
-        }
+        let mut groups = std::mem::take(&mut self.settled_in);
+        let (node, holder) = (&self.node, &self.holder);
+        let logging = async {
+            if groups.remove(&LOCAL_LANE) {
+                node.groups.barrier(LOCAL_LANE, &node.pressure, holder);
+                holder.session.all_landed().await;
+            }
+            node.log_settled(groups).await;
+        };
+        // A group without its majority keeps nobody.
+        let _ = timeout(LOGGED_WITHIN, logging).await;
     }
 
     /// Ends the channel: its consumers leave, what it holds goes back.
     pub async fn close(mut self) {
         self.end_turn();
-        self.log_settled().await;
+
         self.stop_replies();
         let session = self.holder.session.clone();
         self.node
             .detach(&self.holder, ReturnCause::ChannelClosed)
             .await;
+        self.log_settled().await;
         self.holder.end_confirms();
         let ended = {
             let mut channels = session.channels.lock();

@@ -1,22 +1,25 @@
 //! The broker's side of storage: which items of a full journal file are still wanted, where they
 //! went, and the state of a queue in a few bytes.
 
-use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Weak;
 
+use amqp::Properties;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryView};
 use cluster::CommitShards;
 use std::sync::Arc;
-use storage::{Commitment, Ends, FileId, LiveItem, Location, Owner, StoreId, StreamId, Tier};
+use storage::{Ends, FileId, LiveItem, Location, Owner, StoreId, StreamId, Tier};
 
 use crate::apply::{entry_id, first_id_after};
 use crate::clock;
 use crate::content::{Content, LoadedBlob};
 use crate::files::METADATA_STORE;
 use crate::flow::memory::ENTRY_BYTES;
+use crate::groups::Commitment;
 use crate::node::Node;
 use crate::queue::{Lane, Queue};
+use crate::record::Blob;
 use crate::route::keeps;
 
 /// Items handed to the flush at once; the queue's lock is held for no longer.
@@ -122,6 +125,49 @@ fn live_item(entry: &EntryView<'_, Content>) -> Option<LiveItem> {
     })
 }
 
+/// The same for a message whose end is not committed. Its queue has forgotten when it expires.
+fn ended_item(queue: &Queue, id: EntryId, content: &Content) -> Option<LiveItem> {
+    let Content::Resident { batch, at, len } = content else {
+        return None;
+    };
+    let bytes = LoadedBlob::resident(batch, *at, *len).bytes();
+    let blob = Blob::parse(&bytes)?;
+    let attributes = Attributes {
+        expires_at: None,
+        priority: Properties::trusted(blob.properties).scan().priority,
+        uncounted_bytes: uncounted(bytes.len(), queue.logical_bytes(blob.lengths())),
+    };
+    Some(LiveItem {
+        id: id.0,
+        attributes: attributes.pack(),
+        offset: batch.offset_in_file(*at),
+        bytes,
+    })
+}
+
+/// Puts such messages among live items, in the order of ids: if this node dies, they live.
+fn add_ended(
+    node: &Node,
+    queue: &Queue,
+    ids: Range<u64>,
+    file: Option<FileId>,
+    out: &mut Vec<LiveItem>,
+) {
+    let Lane::Group(group) = queue.lane else {
+        return;
+    };
+    let live = out.len();
+    node.groups.each_open_end(group, queue.id, |ended| {
+        let wanted = ended.residents.iter().filter(|(id, content)| {
+            ids.contains(&id.0) && (file.is_none() || content.file() == file)
+        });
+        out.extend(wanted.filter_map(|(id, content)| ended_item(queue, *id, content)));
+    });
+    if out.len() > live {
+        out.sort_unstable_by_key(|item| item.id);
+    }
+}
+
 impl Owner for StoreOwner {
     fn applied(&self, file: FileId, last: &[(StreamId, u64)]) -> bool {
         let Some(node) = self.node.upgrade() else {
@@ -141,32 +187,22 @@ impl Owner for StoreOwner {
             .is_some_and(|node| node.replication.is_some())
     }
 
-    fn open_ends(&self, stores: &[StoreId]) -> Option<Ends> {
+    fn open_ends(&self, store: StoreId) -> Option<Ends> {
         let Some(node) = self.node.upgrade() else {
-            return Some(Box::new(|| Commitment::Overdue));
+            return Some(Box::new(|| false));
         };
-        node.replication.as_ref()?;
-        let mut groups = BTreeSet::new();
-        for queue in stores.iter().filter_map(|store| self.queue(*store)) {
-            if let Lane::Group(group) = queue.lane {
-                // Whoever has its lock may have released a place and not told the group yet.
-                queue.while_cold(|state| queue.tell_gone(&node, state));
-                groups.insert(group);
-            }
-        }
-        let open = groups
-            .into_iter()
-            .filter_map(|group| Some((group, node.groups.open_ends(group)?)));
-        let (lots, node) = (Vec::from_iter(open), self.node.clone());
-        Some(Box::new(move || {
-            let Some(node) = node.upgrade() else {
-                return Commitment::Overdue;
-            };
-            let each = lots
-                .iter()
-                .map(|(group, lot)| node.groups.commitment(*group, *lot));
-            each.max().unwrap_or(Commitment::Committed)
-        }))
+        let queue = self
+            .queue(store)
+            .filter(|queue| node.replicates(queue.lane))?;
+        let Lane::Group(group) = queue.lane else {
+            return None;
+        };
+        // Whoever has its lock may have released a place and not told the group yet.
+        queue.while_cold(|state| queue.tell_gone(&node, state));
+        let (lot, node) = (node.groups.open_ends(group)?, self.node.clone());
+        let is_committed =
+            move |node: Arc<Node>| node.groups.commitment(group, lot) == Commitment::Committed;
+        Some(Box::new(move || node.upgrade().is_some_and(is_committed)))
     }
 
     fn overdrawn(&self, is_overdrawn: bool) {
@@ -208,6 +244,13 @@ impl Owner for StoreOwner {
                 in_file
                     .filter_map(|entry| live_item(&entry))
                     .take(LIVE_ITEMS_SLICE),
+            );
+            add_ended(
+                &node,
+                &queue,
+                from..out.last().map_or(end, |last| last.id),
+                Some(file),
+                out,
             );
         });
     }
@@ -292,6 +335,9 @@ impl Owner for StoreOwner {
                     .filter_map(|entry| live_item(&entry))
                     .take(LIVE_ITEMS_SLICE),
             );
+            if let (Some(node), Some(last)) = (self.node.upgrade(), out.last()) {
+                add_ended(&node, &queue, from..last.id, None, out);
+            }
         });
     }
 
@@ -322,7 +368,10 @@ impl Owner for StoreOwner {
                 .map(|entry| entry.id.0);
             let floor = first_live.unwrap_or_else(|| first_id_after(covered));
             state.join_ledger();
-            state.ledger.write(floor, out);
+            let mut open = Vec::new();
+            node.groups
+                .each_open_end(group, queue.id, |ended| open.extend(&ended.ranges));
+            state.ledger.write_sparing(floor, open, out);
             Some(covered)
         })
     }

@@ -16,15 +16,14 @@ use broker_core::queue::EntryId;
 use cluster::{BATCH_LARGE_BYTES, GroupStatus, ReplicaGroup, Staged, Staging};
 use dashmap::DashMap;
 use parking_lot::Mutex;
-use storage::Commitment;
 
-pub(crate) use self::open_ends::Lot;
 use self::open_ends::OpenEnds;
+pub(crate) use self::open_ends::{Commitment, Ended, Lot};
 use crate::holder::Holder;
 use crate::node::Node;
 use crate::origin::{self, Origin};
 use crate::pressure::Pressure;
-use crate::record::{self, BATCH_VERSION, EntryMeta, NewMessage};
+use crate::record::{self, BATCH_VERSION, Command, Commands, EntryMeta, NewMessage};
 use crate::standing::Counted;
 
 /// Ends of messages that wait for a publish to ride along with, per group. One journal record of
@@ -75,7 +74,6 @@ enum Settle {
 
 impl Settles {
     fn forget(&mut self, queue: QueueId, gone: &[EntryId]) -> usize {
-        self.open_ends.iter_mut().for_each(OpenEnds::gather);
         let gone = gone.iter().map(|entry| entry.0);
         if let Some(Settle::Forget {
             queue: last,
@@ -266,10 +264,21 @@ impl Groups {
         });
     }
 
-    /// The entries are gone for good.
-    pub(crate) fn forget(&self, group: u32, queue: QueueId, entries: &[EntryId]) {
+    /// The entries are gone for good. Where other members have to agree, `ended` tells what they were.
+    pub(crate) fn forget(
+        &self,
+        group: u32,
+        queue: QueueId,
+        entries: &[EntryId],
+        ended: Option<&mut Ended>,
+    ) {
         self.with(group, |group| {
-            let full = group.settles.lock().forget(queue, entries) >= SETTLES_MAX;
+            let mut settles = group.settles.lock();
+            if let (Some(open_ends), Some(ended)) = (&mut settles.open_ends, ended) {
+                open_ends.gather(queue, std::mem::take(ended));
+            }
+            let full = settles.forget(queue, entries) >= SETTLES_MAX;
+            drop(settles);
             if full {
                 group.flush();
             }
@@ -285,8 +294,21 @@ impl Groups {
                 return;
             };
             origin::lots(origins).for_each(|lot| open_ends.come_back(lot));
-            for (queue, entries) in crate::apply::ends(payload) {
-                settles.forget(queue, &entries);
+            for command in Commands::of(payload).into_iter().flatten().flatten() {
+                match command {
+                    Command::Forget { queue, entries } => {
+                        settles
+                            .forget(QueueId(queue), &Vec::from_iter(entries.iter().map(EntryId)));
+                    }
+                    // Deliveries may wait for it.
+                    Command::HandedOut { queue, up_to_index } => {
+                        settles.commands.push(Settle::HandedOut {
+                            queue: QueueId(queue),
+                            up_to_index,
+                        })
+                    }
+                    Command::Publish { .. } | Command::Returned { .. } => {}
+                }
             }
         });
     }
@@ -301,7 +323,7 @@ impl Groups {
     /// The last lot of ends so far, unless all are committed. It is sent on its way.
     pub(crate) fn open_ends(&self, group: u32) -> Option<Lot> {
         let last = self.with_open_ends(group, |ends| ends.last())??;
-        self.with(group, Group::flush);
+        self.hurry(group);
         Some(last)
     }
 
@@ -309,6 +331,11 @@ impl Groups {
     pub(crate) fn commitment(&self, group: u32, lot: Lot) -> Commitment {
         self.with_open_ends(group, |ends| ends.commitment(lot, Instant::now()))
             .unwrap_or(Commitment::Committed)
+    }
+
+    /// Shows what has ended in a queue and is not committed. To be called under the queue's lock.
+    pub(crate) fn each_open_end(&self, group: u32, queue: QueueId, look: impl FnMut(&Ended)) {
+        self.with_open_ends(group, |ends| ends.of(queue).for_each(look));
     }
 
     /// Blocks until all ends so far are committed, or overdue.
@@ -364,6 +391,11 @@ impl Groups {
             logged: true,
         };
         self.publish(group, pressure, &publication, origin);
+    }
+
+    /// Stages what waits for a ride in one group.
+    pub(crate) fn hurry(&self, group: u32) {
+        self.with(group, Group::flush);
     }
 
     /// Stages what waits for a ride; answers whether anything did.

@@ -43,8 +43,8 @@ pub(crate) struct Ledger {
 /// Log entries that a handed-out mark is ahead of the delivery that needed it, and the rest at
 /// which the next one is written: one mark for dozens of batches, and after a crash no more than
 /// these come back as redelivered without having been delivered.
-const MARK_AHEAD: u64 = 64;
-const MARK_REST: u64 = 32;
+pub(crate) const MARK_AHEAD: u64 = 64;
+pub(crate) const MARK_REST: u64 = 32;
 
 /// A checkpoint read back.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -106,6 +106,11 @@ impl Ledger {
         Some(self.handed_out_index)
     }
 
+    /// A mark is about to be logged.
+    pub(crate) fn mark(&mut self, up_to_index: u64) {
+        self.handed_out_index = self.handed_out_index.max(up_to_index);
+    }
+
     /// Whether the node has logged a mark for the queue since it started.
     pub(crate) fn is_marked(&self) -> bool {
         self.marked
@@ -162,12 +167,26 @@ impl Ledger {
 
     /// Writes the checkpoint of a queue whose first live entry is `floor`.
     pub(crate) fn write(&mut self, floor: u64, out: &mut Vec<u8>) {
+        self.write_sparing(floor, Vec::new(), out);
+    }
+
+    /// The same where the ends of some entries, from first to last each, are not committed: it says that they live.
+    pub(crate) fn write_sparing(
+        &mut self,
+        floor: u64,
+        mut open: Vec<(u64, u64)>,
+        out: &mut Vec<u8>,
+    ) {
         self.dead.forget_below(floor);
+        open.sort_unstable();
+        let lowest = open.first().map_or(floor, |(first, _)| floor.min(*first));
+        let below = (lowest < floor).then(|| (lowest, floor - 1));
+        let dead = ranges::without(below.into_iter().chain(self.dead.iter()), &open);
         out.push(VERSION);
-        out.extend_from_slice(&floor.to_le_bytes());
+        out.extend_from_slice(&lowest.to_le_bytes());
         out.extend_from_slice(&self.handed_out_index.to_le_bytes());
-        out.extend_from_slice(&(self.dead.len() as u32).to_le_bytes());
-        for (first, last) in self.dead.iter() {
+        out.extend_from_slice(&(dead.len() as u32).to_le_bytes());
+        for (first, last) in dead {
             out.extend_from_slice(&first.to_le_bytes());
             out.extend_from_slice(&last.to_le_bytes());
         }
@@ -284,6 +303,25 @@ mod tests {
         assert_eq!(read.dead.iter().collect::<Vec<_>>(), [(5, 5), (9, 9)]);
         assert_eq!(read.counted[&7], COUNTED);
         assert!(read.is_dead(1) && read.is_dead(5) && !read.is_dead(6) && !read.is_dead(7));
+    }
+
+    #[test]
+    fn a_checkpoint_says_that_entries_live_whose_ends_are_not_committed() {
+        let mut ledger = Ledger::default();
+        (1..=20)
+            .filter(|id| *id != 10)
+            .for_each(|id| ledger.ended(EntryId(id), true));
+        let mut living = |open| {
+            let mut bytes = Vec::new();
+            ledger.write_sparing(10, open, &mut bytes);
+            let read = Checkpoint::read(&bytes).unwrap();
+            Vec::from_iter((1..=20).filter(|id| !read.is_dead(*id)))
+        };
+        assert_eq!(
+            living(vec![(14, 15), (3, 4), (9, 9), (20, 20)]),
+            [3, 4, 9, 10, 14, 15, 20]
+        );
+        assert_eq!(living(vec![]), [10]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod logged;
 mod storm;
 mod succession;
 mod told;
+mod uncommitted;
 mod unreadable;
 
 use std::sync::Arc;
@@ -31,6 +32,7 @@ use storage::{Location, Run, StoreId, Tier};
 
 use self::cold::{Cold, StateLock};
 use self::storm::Storm;
+use self::uncommitted::Uncommitted;
 pub(crate) use self::unreadable::Unreadable;
 use crate::bounds::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
 use crate::clock;
@@ -105,6 +107,7 @@ pub(crate) struct QueueState {
     effects: Effects<Content>,
     /// Logged messages that have left and that the log has not heard of yet.
     gone: Vec<EntryId>,
+    uncommitted: Option<Box<Uncommitted>>,
     next_inline_id: u64,
     deadline: Option<Timestamp>,
     /// What came in since the gate was told.
@@ -208,6 +211,7 @@ impl Queue {
             consumer_arguments: None,
             effects: Vec::new(),
             gone: Vec::new(),
+            uncommitted: None,
             next_inline_id: 1,
             deadline: None,
             arrived: Load::default(),
@@ -285,6 +289,10 @@ impl Queue {
             return first_inline_id;
         }
         self.suspend_if_unsure(node, &mut state);
+        let is_at_head = node.replicates(self.lane) && state.machine.counts().ready == 0;
+        if is_at_head {
+            state.waive_mark(true);
+        }
         let mut priority = None;
         for arrival in arrivals {
             // Whoever waits gets messages as they come: priorities order what has to wait.
@@ -298,6 +306,7 @@ impl Queue {
                 state.next_inline_id += 1;
                 id
             });
+
             let entry = Entry {
                 id,
                 content: arrival.content,
@@ -320,6 +329,9 @@ impl Queue {
             state.arrived.add(load);
         }
         self.run(node, now, &mut state, after);
+        if is_at_head {
+            state.waive_mark(false);
+        }
         self.end_at_once(node, now, &mut state, after);
         first_inline_id
     }

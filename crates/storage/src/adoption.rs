@@ -15,26 +15,21 @@ use crate::segment::{Entry, SegmentStore};
 /// Items that the owner is told of at once; its lock is held for no longer.
 const TOLD_AT_ONCE: usize = 1_000;
 
-/// The store that the file can become a segment of, and its live items there.
-pub(crate) fn adopter(
-    sealed: &SealedFile,
-    stores: &[StoreId],
-    segments: &SegmentStore,
-    owner: &dyn Owner,
-) -> Option<(StoreId, Vec<Entry>)> {
-    segments
-        .may_adopt(sealed.end)
-        .then(|| main_part(sealed, stores, owner, u64::MAX))?
-}
-
-/// Makes the file a segment of its `adopter`, and tells the owner; answers how many items need not be copied any more.
+/// Makes the file a segment of the store that most of it belongs to, if there is one, and tells the owner;
+/// answers how many items need not be copied any more.
 pub(crate) fn adopt(
     sealed: &SealedFile,
     path: &Path,
-    (store, entries): (StoreId, Vec<Entry>),
+    stores: &[StoreId],
     segments: &SegmentStore,
     owner: &dyn Owner,
 ) -> Result<usize> {
+    if !segments.may_adopt(sealed.end) {
+        return Ok(0);
+    }
+    let Some((store, entries)) = main_part(sealed, stores, owner, u64::MAX) else {
+        return Ok(0);
+    };
     let Some(segment) = segments.adopt(store, sealed, path, &entries)? else {
         return Ok(0);
     };

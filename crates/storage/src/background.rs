@@ -5,36 +5,31 @@
 //! live items durable in segments → their owner told → state of every touched store durable → file
 //! released. Killed between any two, a restart finds the file still there and does it all again; an item
 //! that is then in a segment and in the journal is the same item.
-//!
-//! What the owner says lives may leave out items whose ends are not committed yet (`Owner::open_ends`). So every step
-//! first asks, then waits for those ends, then writes.
 
 use std::cell::RefCell;
-use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::adoption::{adopt, adopter, is_backlog};
+use crate::adoption::{adopt, is_backlog};
 use crate::bell::Bell;
 use crate::checkpoint::Checkpoints;
 use crate::condemned::Condemned;
 use crate::disk::Disk;
-use crate::error::{During, Result, StorageError, guarded};
+use crate::error::{During, Result, guarded};
 use crate::journal::Door;
 use crate::journal::pool::{Pool, SealedFile};
-use crate::moving::{Gathered, Moving};
-use crate::owner::{Commitment, Ends, LiveItem, Owner};
+use crate::moving::Moving;
+use crate::owner::Owner;
 use crate::page_out::PageOut;
 use crate::place::{FileId, StoreId, Tier};
 use crate::segment::SegmentStore;
 
 /// How often the owner is asked again whether a file's records are applied.
 const APPLIED_POLL: Duration = Duration::from_millis(5);
-/// The same for ends: when work waits for them, and when only the removal of a segment does.
-const ENDS_POLL: Duration = Duration::from_micros(500);
+/// The same for the ends that a dead segment waits for.
 const CONDEMNED_POLL: Duration = Duration::from_millis(20);
 /// Bytes of checkpoints that become durable together.
 const CHECKPOINT_SET_BYTES: usize = 4 << 20;
@@ -56,21 +51,6 @@ pub(crate) struct Background {
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) condemned: RefCell<Condemned>,
 }
-
-/// Why work is left half done.
-enum Halt {
-    /// It can be begun again when these are committed.
-    Waits(Ends),
-    Failed(StorageError),
-}
-
-impl From<StorageError> for Halt {
-    fn from(error: StorageError) -> Self {
-        Self::Failed(error)
-    }
-}
-
-type Step<T> = std::result::Result<T, Halt>;
 
 impl Background {
     pub(crate) fn start(self) -> std::io::Result<JoinHandle<()>> {
@@ -130,18 +110,19 @@ impl Background {
         is_backlog(&oldest, backlog_bytes, &self.segments, &*self.owner).then_some(oldest)
     }
 
-    /// Waits until what the file needs is there; false if the thread is stopped before. In a cluster that may take
+    /// Waits until all records of the file are applied; false if the thread is stopped before. In a cluster that may take
     /// as long as a majority is missing, so memory is looked after meanwhile.
-    fn await_others(&self, file: &SealedFile, is_there: impl Fn() -> bool) -> Result<bool> {
+    fn await_applied(&self, file: &SealedFile) -> Result<bool> {
         let mut since = Instant::now();
-        while !is_there() {
+        while !self.owner.applied(file.id, &file.last) {
             if self.stopping() {
                 return Ok(false);
             }
             if self.owner.applies_by_writing() && self.pool.is_overdraft_due(since.elapsed()) {
-                self.overdraw();
+                self.pool.overdraw();
                 since = Instant::now();
                 tracing::warn!(file = %file.id, "the journal goes beyond its cap, and publishers are held: its oldest file waits for other nodes");
+                self.owner.overdrawn(true);
             }
             self.remove_dead()?;
             match self.page_out.take() {
@@ -152,104 +133,37 @@ impl Background {
         Ok(true)
     }
 
-    fn overdraw(&self) {
-        self.pool.overdraw();
-        self.owner.overdrawn(true);
-    }
-
-    /// Waits for the ends in these stores, as long as a commit takes. Nothing else is moved meanwhile: what the owner has
-    /// said of places must still hold afterwards.
-    fn await_ends(&self, stores: &[StoreId]) -> Step<()> {
-        let Some(ends) = self.owner.open_ends(stores) else {
-            return Ok(());
-        };
-        loop {
-            match ends() {
-                Commitment::Committed => return Ok(()),
-                Commitment::Pending if !self.stopping() => {}
-                Commitment::Pending | Commitment::Overdue => return Err(Halt::Waits(ends)),
-            }
-            // They have to be written themselves.
-            if self.pool.is_starved_at_cap() {
-                self.overdraw();
-            }
-            std::thread::sleep(ENDS_POLL);
-        }
-    }
-
     fn flush(&self, file: &SealedFile) -> Result<()> {
-        let mut goes_on = self.await_others(file, || self.owner.applied(file.id, &file.last))?;
-        while goes_on {
-            goes_on = match self.flush_applied(file) {
-                Ok(()) => false,
-                Err(Halt::Waits(ends)) => {
-                    self.await_others(file, || ends() == Commitment::Committed)?
-                }
-                Err(Halt::Failed(error)) => return Err(error),
-            };
+        if !self.await_applied(file)? {
+            return Ok(());
         }
-        Ok(())
-    }
-
-    fn flush_applied(&self, file: &SealedFile) -> Step<()> {
         let touched = self.owner.touched(file.id);
-        let adopted = self.adopt(file, &touched)?;
-        let copied = self.copy(Tier::Durable, &touched, |store, from, out| {
-            self.owner.live_items(store, file.id, from, out);
-        })?;
+        let path = self.pool.path(file.id);
+        let adopted = adopt(file, &path, &touched, &self.segments, &*self.owner)?;
+        let copied = self.move_live_items(file.id, &touched)?;
         self.checkpoint(file.id, &touched)?;
         self.pool.release_oldest()?;
         tracing::debug!(file = %file.id, stores = touched.len(), adopted, copied, "journal file flushed");
         self.owner.released(file.id);
         if self.pool.end_overdraft() {
-            tracing::debug!("the journal is within its cap again");
+            tracing::info!("the journal is within its cap again");
             self.owner.overdrawn(false);
         }
         Ok(())
     }
 
-    fn adopt(&self, file: &SealedFile, stores: &[StoreId]) -> Step<usize> {
-        let (segments, owner) = (&*self.segments, &*self.owner);
-        let Some(part) = adopter(file, stores, segments, owner) else {
-            return Ok(0);
-        };
-        self.await_ends(&[part.0])?;
-        Ok(adopt(
-            file,
-            &self.pool.path(file.id),
-            part,
-            segments,
-            owner,
-        )?)
-    }
-
-    /// Copies to segments what `list` names of each store, from an id on; answers how many items.
-    fn copy(
-        &self,
-        tier: Tier,
-        stores: &[StoreId],
-        list: impl Fn(StoreId, u64, &mut Vec<LiveItem>),
-    ) -> Step<usize> {
-        let (mut gathered, mut copied) = (Gathered::default(), 0);
+    /// Copies what lives only in the file to the segments; answers how many items.
+    fn move_live_items(&self, file: FileId, stores: &[StoreId]) -> Result<usize> {
+        let mut moving = Moving::to(Tier::Durable, &self.segments, &self.owner);
+        let mut live = Vec::new();
         for store in stores {
             let mut from = Some(0);
             while let Some(first) = from {
-                let mut live = Vec::new();
-                list(*store, first, &mut live);
+                live.clear();
+                self.owner.live_items(*store, file, first, &mut live);
+                moving.copy(*store, &live)?;
                 from = live.last().and_then(|newest| newest.id.checked_add(1));
-                if !live.is_empty() && gathered.add(*store, live) {
-                    copied += self.copy_round(tier, mem::take(&mut gathered))?;
-                }
             }
-        }
-        Ok(copied + self.copy_round(tier, gathered)?)
-    }
-
-    fn copy_round(&self, tier: Tier, gathered: Gathered) -> Step<usize> {
-        self.await_ends(&gathered.stores())?;
-        let mut moving = Moving::to(tier, self.tier(tier), &self.owner);
-        for (store, live) in gathered.slices {
-            moving.copy(store, &live)?;
         }
         moving.finish()?;
         Ok(moving.items)
@@ -258,17 +172,21 @@ impl Background {
     /// Moves items of the store from memory to its segments, all behind the first `keep_bytes`.
     fn page_out(&self, store: StoreId, keep_bytes: u64) -> Result<()> {
         let start = self.owner.paging_starts(store, keep_bytes);
+        let mut paged_bytes = 0;
         for tier in [Tier::Paged, Tier::Durable] {
-            let paged = self.copy(tier, &[store], |store, from, out| {
-                self.owner.pageable(tier, store, from.max(start), out);
-            });
-            match paged {
-                Ok(items) => tracing::debug!(%store, keep_bytes, ?tier, items, "store paged out"),
-                // Nothing comes into the store meanwhile, and whoever lacks memory asks again.
-                Err(Halt::Waits(_)) => {}
-                Err(Halt::Failed(error)) => return Err(error),
+            let mut moving = Moving::to(tier, self.tier(tier), &self.owner);
+            let mut live = Vec::new();
+            let mut from = Some(start);
+            while let Some(first) = from {
+                live.clear();
+                self.owner.pageable(tier, store, first, &mut live);
+                moving.copy(store, &live)?;
+                from = live.last().and_then(|newest| newest.id.checked_add(1));
             }
+            moving.finish()?;
+            paged_bytes += moving.bytes;
         }
+        tracing::debug!(%store, keep_bytes, paged_bytes, "store paged out");
         Ok(())
     }
 
@@ -318,7 +236,7 @@ impl Background {
     }
 
     /// Makes the state of every store durable, in sets of bounded size.
-    fn checkpoint(&self, file: FileId, stores: &[StoreId]) -> Step<()> {
+    fn checkpoint(&self, file: FileId, stores: &[StoreId]) -> Result<()> {
         let mut states: Vec<(StoreId, u64, Vec<u8>)> = Vec::new();
         let mut bytes = 0;
         for store in stores {
@@ -342,8 +260,7 @@ impl Background {
         self.put(file, &mut states)
     }
 
-    fn put(&self, file: FileId, states: &mut Vec<(StoreId, u64, Vec<u8>)>) -> Step<()> {
-        self.await_ends(&Vec::from_iter(states.iter().map(|(store, ..)| *store)))?;
+    fn put(&self, file: FileId, states: &mut Vec<(StoreId, u64, Vec<u8>)>) -> Result<()> {
         // Asked after the states were taken, so that no state covers an index above these.
         let streams = self.door.last_indexes();
         let set: Vec<(StoreId, u64, &[u8])> = states

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::owner::{Commitment, Ends, Owner};
+use crate::owner::{Ends, Owner};
 use crate::segment::Key;
 
 /// Bounded by the number of segments.
@@ -16,13 +16,13 @@ impl Condemned {
     pub(crate) fn add(&mut self, segments: Vec<Key>, owner: &dyn Owner) {
         let waiting = segments
             .into_iter()
-            .map(|key| (key, owner.open_ends(&[key.0])));
+            .map(|key| (key, owner.open_ends(key.0)));
         self.0.extend(waiting);
     }
 
     /// Those that may be removed now.
     pub(crate) fn take_due(&mut self) -> Vec<Key> {
-        let is_committed = |ends: &Ends| ends() == Commitment::Committed;
+        let is_committed = |ends: &Ends| ends();
         let due = self
             .0
             .extract_if(.., |_, ends| ends.as_ref().is_none_or(is_committed));

@@ -31,7 +31,7 @@ pub use place::{FileId, Location, Position, StoreId, StreamId, Tier};
 
 pub use disk::{BLOCK_BYTES, Disk, DiskFile, DiskLock, RealDisk, WRITE_PARTS_MAX};
 pub use freed_memory::give_back_freed_memory;
-pub use owner::{Commitment, Ends, FlushSink, Flushed, LiveItem, Owner};
+pub use owner::{Ends, FlushSink, Flushed, LiveItem, Owner};
 
 pub use check::{Checked, Damage, Found, check, check_on};
 pub use checkpoint::{Checkpoint, Checkpoints};

@@ -21,29 +21,6 @@ const LIVING_SLICE: usize = 1_000;
 /// Bytes read at once from a segment that is compacted.
 const RUN_BYTES: usize = 256 << 10;
 
-/// Items in memory that are about to be copied together.
-#[derive(Default)]
-pub(crate) struct Gathered {
-    pub(crate) slices: Vec<(StoreId, Vec<LiveItem>)>,
-    bytes: u64,
-}
-
-impl Gathered {
-    /// Answers whether that makes a round. Small items count with what it takes to list them.
-    pub(crate) fn add(&mut self, store: StoreId, live: Vec<LiveItem>) -> bool {
-        let bytes = live
-            .iter()
-            .map(|item| item.bytes.len() + size_of::<LiveItem>());
-        self.bytes += bytes.sum::<usize>() as u64;
-        self.slices.push((store, live));
-        self.bytes >= ROUND_BYTES
-    }
-
-    pub(crate) fn stores(&self) -> Vec<StoreId> {
-        self.slices.iter().map(|(store, _)| *store).collect()
-    }
-}
-
 /// Items that are in the segments of a tier but not durable there yet.
 pub(crate) struct Moving<'a> {
     tier: Tier,
@@ -54,7 +31,7 @@ pub(crate) struct Moving<'a> {
     /// Items moved so far.
     pub(crate) items: usize,
     /// Their bytes.
-    bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 struct Moved {
@@ -79,6 +56,9 @@ impl<'a> Moving<'a> {
 
     /// Copies items of a store from memory.
     pub(crate) fn copy(&mut self, store: StoreId, live: &[LiveItem]) -> Result<()> {
+        if live.is_empty() {
+            return Ok(());
+        }
         let parts: Vec<[&[u8]; 1]> = live.iter().map(|item| [item.bytes.as_ref()]).collect();
         let items: Vec<Item<'_>> = live
             .iter()

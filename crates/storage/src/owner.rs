@@ -45,19 +45,9 @@ pub struct LiveItem {
     pub bytes: Bytes,
 }
 
-/// How far it is with ends of items that their owner has decided and others must agree to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Commitment {
-    /// They hold, whatever becomes of this process.
-    Committed,
-    /// They are on their way.
-    Pending,
-    /// They take so long that other work should not wait behind them.
-    Overdue,
-}
-
-/// Says, whenever it is asked, how far it is with the ends that there were when it was made.
-pub type Ends = Box<dyn Fn() -> Commitment + Send>;
+/// Says whether the ends of items that there were when it was made are committed: they hold, whatever becomes of this
+/// process.
+pub type Ends = Box<dyn Fn() -> bool + Send>;
 
 /// The owner of all stores, asked by the background thread when a journal file is full.
 ///
@@ -76,9 +66,9 @@ pub trait Owner: Send + Sync {
         false
     }
 
-    /// All ends of items in these stores up to now, unless they are committed. Until they are, nothing on disk shows them:
-    /// no segment is removed, none is written that leaves such an item out, and no checkpoint.
-    fn open_ends(&self, _stores: &[StoreId]) -> Option<Ends> {
+    /// All ends of items in the store up to now, unless they are committed. No segment that they have emptied is removed
+    /// before. Meanwhile the owner names such items among the live ones, and in its checkpoints.
+    fn open_ends(&self, _store: StoreId) -> Option<Ends> {
         None
     }
 

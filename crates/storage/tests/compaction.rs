@@ -153,48 +153,20 @@ fn a_store_is_paged_out_behind_what_it_may_keep_and_survives() {
     running.storage.shutdown().unwrap();
 }
 
-/// Settles items and leaves that uncommitted; returns when storage has asked several times what became of it.
-fn settle_in_vain(running: &mut Running, ids: impl Iterator<Item = u64>, then: impl Fn(&Running)) {
-    let ends = Arc::clone(&running.shelf.ends);
-    ends.are_open.store(true, Ordering::SeqCst);
-    ends.looks.store(0, Ordering::SeqCst);
-    running.append(&Vec::from_iter(ids.map(settle)));
-    wait_until("all is applied", || {
-        running.shelf.applied_index() == running.index
-    });
-    then(running);
-    wait_until("storage waits", || ends.looks.load(Ordering::SeqCst) > 10);
-}
-
 #[test]
 fn dead_segments_stay_until_the_ends_of_their_items_are_committed() {
     let mut running = Running::start_with(options(), SimulatedDisk::default());
     running.append(&Vec::from_iter((1..=400).map(put)));
     running.flush();
     let before = running.disk.total_bytes("segment");
-    settle_in_vain(&mut running, 1..=400, |_| {});
+    let ends = Arc::clone(&running.shelf.ends);
+    ends.are_open.store(true, Ordering::SeqCst);
+    running.append(&Vec::from_iter((1..=400).map(settle)));
+    wait_until("storage waits", || ends.looks.load(Ordering::SeqCst) > 10);
     assert!(running.disk.total_bytes("segment") >= before);
-    running.shelf.ends.are_open.store(false, Ordering::SeqCst);
+    ends.are_open.store(false, Ordering::SeqCst);
     wait_until("they are gone", || running.disk.total_bytes("segment") == 0);
     running.storage.shutdown().unwrap();
-}
-
-#[test]
-fn nothing_is_adopted_copied_paged_or_released_before_the_ends_that_it_leaves_out_are_committed() {
-    for settled in [1, 390, 400] {
-        let mut running = Running::start_with(options(), SimulatedDisk::default());
-        running.append(&Vec::from_iter((1..=400).map(put)));
-        settle_in_vain(&mut running, 1..=settled, |running| {
-            running.storage.page_out(STORE, 0);
-            running.journal.seal();
-        });
-        assert_eq!(running.disk.total_bytes("segment"), 0);
-        assert_eq!(running.shelf.released(), []);
-        running.shelf.ends.are_open.store(false, Ordering::SeqCst);
-        running.flush();
-        assert_eq!(running.shelf.contents(), expected(settled + 1..=400));
-        running.storage.shutdown().unwrap();
-    }
 }
 
 /// An owner of items that need not survive.

@@ -152,22 +152,70 @@ impl<C: Handle> QueueMachine<C> {
     ) -> DispatchEnd {
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
-            let bytes = match self.step(now, out, may_take) {
-                Step::Delivered { bytes } => bytes,
-                Step::Expired => 0,
-                Step::NoCredit => {
-                    self.letters_from = NO_LETTER;
-                    return DispatchEnd::NoCredit;
-                }
-                Step::Empty => {
-                    self.letters_from = NO_LETTER;
-                    return DispatchEnd::Empty;
-                }
-            };
-            budget.messages -= 1;
-            budget.bytes = budget.bytes.saturating_sub(u64::from(bytes));
+            if let Some(end) = self.step_within(now, budget, out, may_take) {
+                return end;
+            }
         }
         DispatchEnd::Budget
+    }
+
+    /// The same for messages below an id.
+    ///
+    /// # Errors
+    /// The message that is next, if it is not below and a consumer waits for it.
+    pub fn dispatch_below(
+        &mut self,
+        end: EntryId,
+        now: Timestamp,
+        budget: &mut DispatchBudget,
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+    ) -> Result<DispatchEnd, EntryId> {
+        if self.table.last_id() < Some(end) {
+            return Ok(self.dispatch_asking(now, budget, out, may_take));
+        }
+        self.send_dead_letters(out);
+        while budget.messages > 0 && budget.bytes > 0 {
+            let next = self
+                .ready
+                .head()
+                .and_then(|head| self.table.id_at(head.place));
+            if let Some(next) = next.filter(|next| *next >= end)
+                && self.rotation.first(&mut self.leases).is_some()
+            {
+                return Err(next);
+            }
+            if let Some(end) = self.step_within(now, budget, out, may_take) {
+                return Ok(end);
+            }
+        }
+        Ok(DispatchEnd::Budget)
+    }
+
+    /// Takes a step off the budget; answers why there was none.
+    #[inline(always)]
+    fn step_within(
+        &mut self,
+        now: Timestamp,
+        budget: &mut DispatchBudget,
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+    ) -> Option<DispatchEnd> {
+        let bytes = match self.step(now, out, may_take) {
+            Step::Delivered { bytes } => bytes,
+            Step::Expired => 0,
+            Step::NoCredit => {
+                self.letters_from = NO_LETTER;
+                return Some(DispatchEnd::NoCredit);
+            }
+            Step::Empty => {
+                self.letters_from = NO_LETTER;
+                return Some(DispatchEnd::Empty);
+            }
+        };
+        budget.messages -= 1;
+        budget.bytes = budget.bytes.saturating_sub(u64::from(bytes));
+        None
     }
 
     /// Deals with the message that is next.

@@ -54,10 +54,6 @@ impl Ranges {
         before.is_some_and(|(_, last)| *last >= id)
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.ranges.len()
-    }
-
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.ranges.iter().map(|(first, last)| (*first, *last))
     }
@@ -102,6 +98,32 @@ impl Ranges {
     }
 }
 
+/// What is left of ranges without others; both in order.
+pub(super) fn without(
+    ranges: impl Iterator<Item = (u64, u64)>,
+    mut others: &[(u64, u64)],
+) -> Vec<(u64, u64)> {
+    let mut left = Vec::new();
+    for (mut first, last) in ranges {
+        while let [(from, to), rest @ ..] = others
+            && *from <= last
+            && first <= last
+        {
+            if first < *from {
+                left.push((first, from - 1));
+            }
+            first = first.max(to + 1);
+            if *to <= last {
+                others = rest;
+            }
+        }
+        if first <= last {
+            left.push((first, last));
+        }
+    }
+    left
+}
+
 impl FromIterator<(u64, u64)> for Ranges {
     fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Self {
         Self {
@@ -137,7 +159,7 @@ mod tests {
         ranges.forget_below(4);
         assert_eq!(ranges.iter().collect::<Vec<_>>(), [(4, 5), (9, 10)]);
         ranges.forget_below(11);
-        assert_eq!(ranges.len(), 0);
+        assert_eq!(ranges.iter().count(), 0);
     }
 
     #[test]
@@ -149,9 +171,9 @@ mod tests {
         for id in ids.iter().filter(|id| !live.contains(id)) {
             ranges.insert(*id);
         }
-        assert_eq!(ranges.len(), 990);
+        assert_eq!(ranges.iter().count(), 990);
         ranges.join(|from| live.range(from..).next().copied());
-        assert_eq!(ranges.len(), live.len());
+        assert_eq!(ranges.iter().count(), live.len());
         for id in ids {
             assert_eq!(ranges.contains(id), !live.contains(&id), "{id}");
         }

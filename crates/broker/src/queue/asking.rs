@@ -52,6 +52,26 @@ impl Queue {
         if self.suspend_if_unsure(node, state) {
             return DispatchEnd::NoCredit;
         }
+        if node.replicates(self.lane) {
+            let (unmarked, mut ask) = (
+                state.unmarked(),
+                self.ask(node, &state.holders, &mut after.full_hands),
+            );
+            let is_limited = node.in_hand.any();
+            let mut may_take = |consumer, holder| !is_limited || ask(consumer, holder);
+            let end = state.machine.dispatch_below(
+                unmarked,
+                now,
+                budget,
+                &mut state.effects,
+                &mut may_take,
+            );
+            drop(ask);
+            return end.unwrap_or_else(|next| {
+                self.mark_ahead(node, state, next);
+                DispatchEnd::NoCredit
+            });
+        }
         let (machine, effects) = (&mut state.machine, &mut state.effects);
         if !node.in_hand.any() {
             return machine.dispatch(now, budget, effects);

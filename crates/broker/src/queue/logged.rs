@@ -31,8 +31,8 @@ impl Queue {
         let Lane::Group(group) = self.lane else {
             return None;
         };
-        if !node.leads(self.lane) {
-            return None;
+        if node.replicates(self.lane) {
+            return (node.leads(self.lane) && self.mark_head(node, group)).then_some(group);
         }
         let mut state = self.state.lock();
         if state.ledger.is_marked() {
@@ -107,7 +107,10 @@ impl Queue {
     /// A delivery is about to leave. One that needs no ack ends with that.
     #[inline(always)]
     pub(crate) fn leaves(&self, node: &Node, state: &mut QueueState, delivery: &Delivery<Content>) {
-        self.hand_out(node, &mut state.ledger, delivery);
+        match node.replicates(self.lane) {
+            true => self.mark_ahead(node, state, delivery.entry),
+            false => self.hand_out(node, &mut state.ledger, delivery),
+        }
         if delivery.no_ack {
             state.memory.leaves(&delivery.content);
             self.ended(node, state, delivery.entry, &delivery.content);
@@ -130,6 +133,13 @@ impl Queue {
             return;
         }
         state.gone.push(id);
+        if node.replicates(self.lane) {
+            state
+                .uncommitted
+                .get_or_insert_default()
+                .ended
+                .add(id, content);
+        }
         state
             .ledger
             .ended(id, matches!(content, Content::Stored(_)));
@@ -138,7 +148,8 @@ impl Queue {
     /// The log learns of what has left: all of a turn under one lock.
     pub(crate) fn tell_gone(&self, node: &Node, state: &mut QueueState) {
         if let (Lane::Group(group), false) = (self.lane, state.gone.is_empty()) {
-            node.groups.forget(group, self.id, &state.gone);
+            let ended = state.uncommitted.as_mut().map(|own| &mut own.ended);
+            node.groups.forget(group, self.id, &state.gone, ended);
             state.gone.clear();
         }
     }

@@ -117,5 +117,6 @@ impl QueueState {
         self.consumer_arguments = None;
         self.deadline = None;
         self.read_ahead = None;
+        self.uncommitted = None;
     }
 }

@@ -13,13 +13,13 @@ use broker_core::queue::{EntryId, QueueFault};
 use bytes::Bytes;
 use cluster::{CallNumbers, NodeId, Skill};
 use parking_lot::Mutex;
-use storage::Commitment;
+
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::wire::{self, Answer, Call, Wire, WireFault, WireMessage};
 use crate::bounds::REMOTE_CALL_MS_MAX;
-use crate::groups::{ENDS_LOOK, LOCAL_LANE};
+use crate::groups::{Commitment, ENDS_LOOK, LOCAL_LANE};
 use crate::holder::Holder;
 use crate::long_work;
 use crate::node::Node;

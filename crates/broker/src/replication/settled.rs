@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::wire::Wire;
-use crate::groups::LOCAL_LANE;
+use crate::groups::{ENDS_LOOK, LOCAL_LANE};
 use crate::node::Node;
 use crate::origin::Origin;
 use crate::queue::{Lane, Queue};
@@ -238,6 +238,29 @@ impl Node {
                 leader: by,
                 ..sending
             }));
+        }
+    }
+
+    /// Returns when the logs of these groups have all that clients of this node have settled so far, or this node is cut off.
+    pub(crate) async fn log_settled(&self, groups: impl IntoIterator<Item = u32>) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let open = |group| {
+            replication
+                .settled
+                .groups
+                .get(&group)
+                .map_or(0..0, |own| own.first..own.first + own.runs.len() as u64)
+        };
+        let wanted = Vec::from_iter(groups.into_iter().map(|group| (group, open(group).end)));
+        while !self.is_cut_off()
+            && wanted
+                .iter()
+                .any(|(group, end)| open(*group).next().is_some_and(|first| first < *end))
+        {
+            self.tend_settled();
+            tokio::time::sleep(ENDS_LOOK).await;
         }
     }
 

@@ -304,12 +304,6 @@ impl Pool {
             && waited >= OVERDRAFT_AFTER * 2u32.pow(files.overdrafts.min(OVERDRAFT_DOUBLED_MAX))
     }
 
-    /// Whether the journal waits for a file, and has not gone beyond its cap.
-    pub(crate) fn is_starved_at_cap(&self) -> bool {
-        let files = self.files.lock();
-        files.starved && files.overdrafts == 0
-    }
-
     /// Gives room, whether the cap has it or not.
     pub(crate) fn overdraw(&self) {
         let mut files = self.files.lock();

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use storage::{
-    Commitment, Ends, FileId, FlushSink, Flushed, LiveItem, Location, Owner, Poisoned, Position,
-    Recovery, Replayed, ReplayedRecord, SegmentStore, StorageError, StoreId, StreamId, Tier,
+    Ends, FileId, FlushSink, Flushed, LiveItem, Location, Owner, Poisoned, Position, Recovery,
+    Replayed, ReplayedRecord, SegmentStore, StorageError, StoreId, StreamId, Tier,
 };
 
 use super::disk::SimulatedDisk;
@@ -385,15 +385,11 @@ impl Owner for Shelf {
         last.iter().all(|(_, index)| *index <= state.applied)
     }
 
-    fn open_ends(&self, stores: &[StoreId]) -> Option<Ends> {
-        let ends = stores.first().map(|_| Arc::clone(&self.ends))?;
+    fn open_ends(&self, _: StoreId) -> Option<Ends> {
+        let ends = Arc::clone(&self.ends);
         Some(Box::new(move || {
-            let looks = ends.looks.fetch_add(1, Ordering::SeqCst);
-            match ends.are_open.load(Ordering::SeqCst) {
-                true if looks < 2 => Commitment::Pending,
-                true => Commitment::Overdue,
-                false => Commitment::Committed,
-            }
+            ends.looks.fetch_add(1, Ordering::SeqCst);
+            !ends.are_open.load(Ordering::SeqCst)
         }))
     }
 
