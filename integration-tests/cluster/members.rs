@@ -166,3 +166,24 @@ fn a_queue_has_as_many_members_as_it_asks_for_and_others_keep_theirs() {
         ["m"; 2]
     );
 }
+
+#[test]
+fn a_node_that_was_just_added_removes_another_and_not_itself() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let ask = |http: Http, method, what: &str, node| {
+        let path = format!("/api/queues/quorum/%2F/q/{what}");
+        http.ok(method, &path, Some(&json!({"node": name_of(node)})));
+    };
+    ask(trio.http(1), "POST", "leader", 1);
+    // So it knows the members from what the leader shows to outsiders.
+    trio.kill(3);
+    ask(trio.http(1), "DELETE", "replicas/delete", 3);
+    trio.restart(&[3]);
+    expect_soon("members", &2, || members(&trio.http(3), "q").len());
+    ask(trio.http(1), "POST", "replicas/add", 3);
+    ask(trio.http(3), "DELETE", "replicas/delete", 2);
+    expect_soon("members", &[1, 3].map(name_of).into(), || {
+        members(&trio.http(1), "q")
+    });
+}

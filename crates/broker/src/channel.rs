@@ -38,8 +38,8 @@ use crate::queue::Queue;
 use crate::route::InlineTurn;
 use crate::route_cache::RouteCache;
 
-/// How long a channel that ends waits for its acks to be logged.
-const LOGGED_WITHIN: Duration = Duration::from_secs(3);
+/// How long a channel that ends waits for its acks in classic queues to be logged.
+const LOGGED_WITHIN: Duration = Duration::from_millis(500);
 
 /// A channel of a session. Its owner must call [`Channel::close`] when it ends.
 pub struct Channel {
@@ -200,15 +200,12 @@ impl Channel {
     async fn log_settled(&mut self) {
         let mut groups = std::mem::take(&mut self.settled_in);
         let (node, holder) = (&self.node, &self.holder);
-        let logging = async {
-            if groups.remove(&LOCAL_LANE) {
-                node.groups.barrier(LOCAL_LANE, &node.pressure, holder);
-                holder.session.all_landed().await;
-            }
-            node.log_settled(groups).await;
-        };
-        // A group without its majority keeps nobody.
-        let _ = timeout(LOGGED_WITHIN, logging).await;
+        if groups.remove(&LOCAL_LANE) {
+            node.groups.barrier(LOCAL_LANE, &node.pressure, holder);
+            // A full disk keeps nobody.
+            let _ = timeout(LOGGED_WITHIN, holder.session.all_landed()).await;
+        }
+        node.log_settled(groups).await;
     }
 
     /// Ends the channel: its consumers leave, what it holds goes back.

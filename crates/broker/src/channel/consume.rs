@@ -251,7 +251,10 @@ impl Channel {
             return Err(Refusal::VolatileQueueGet { queue, vhost });
         }
         let queue = self.live(&*self.open_queue(&queue)?)?;
-        self.mark_first(&queue).await;
+        // Else those who poll would keep the log busy.
+        if !self.node.replicates(queue.lane) || queue.counts().ready > 0 {
+            self.mark_first(&queue).await;
+        }
         // Given back at the end, when the message counts itself or there is none.
         let _place = self.node.fetching(&self.holder, no_ack)?;
         if self.node.is_away(&queue) || self.node.calls_roll(queue.lane) {

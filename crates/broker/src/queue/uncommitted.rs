@@ -54,6 +54,10 @@ impl Queue {
         else {
             return;
         };
+        if !node.leads(self.lane) {
+            // It would count as asked for under the next leadership.
+            return;
+        }
         let ahead = state
             .machine
             .live_from(entry)

@@ -11,6 +11,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use cluster::{CallNumbers, NodeId, Skill};
 use dashmap::DashMap;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -26,6 +27,9 @@ const SETTLED_KEPT_MAX: usize = 1 << 20;
 /// A word of the leader may be lost with its link.
 const MARK_AGAIN: Duration = Duration::from_secs(1);
 
+/// Nobody waits for a settle that is older: its group lacks a majority.
+const AWAITED_FOR: Duration = Duration::from_secs(3);
+
 type Entries = SmallVec<[EntryId; 2]>;
 
 /// By group.
@@ -33,6 +37,8 @@ type Entries = SmallVec<[EntryId; 2]>;
 pub(super) struct Settled {
     groups: DashMap<u32, OfGroup>,
     marks: CallNumbers,
+    /// Held by whoever says what is due: a mark must not pass what counts as told.
+    saying: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -51,6 +57,7 @@ struct Run {
     how: Settlement,
     /// The leader that has heard of it.
     told: Option<NodeId>,
+    since: Instant,
 }
 
 struct Mark {
@@ -81,6 +88,15 @@ enum Due {
 }
 
 impl OfGroup {
+    /// Whether runs before this number are on their way into the log.
+    fn awaits(&self, end: u64) -> bool {
+        self.first < end
+            && self
+                .runs
+                .front()
+                .is_some_and(|run| run.since.elapsed() < AWAITED_FOR)
+    }
+
     fn drop_first(&mut self) {
         if let Some(run) = self.runs.pop_front() {
             self.first += 1;
@@ -99,6 +115,7 @@ impl Settled {
             entries: Entries::from_slice(entries),
             how,
             told: None,
+            since: Instant::now(),
         });
         let number = own.first + own.runs.len() as u64 - 1;
         while own.entries > SETTLED_KEPT_MAX {
@@ -241,23 +258,23 @@ impl Node {
         }
     }
 
-    /// Returns when the logs of these groups have all that clients of this node have settled so far, or this node is cut off.
+    /// Returns when the logs of these groups have all that clients of this node have settled so far, or take too long.
     pub(crate) async fn log_settled(&self, groups: impl IntoIterator<Item = u32>) {
         let Some(replication) = &self.replication else {
             return;
         };
-        let open = |group| {
-            replication
-                .settled
-                .groups
-                .get(&group)
-                .map_or(0..0, |own| own.first..own.first + own.runs.len() as u64)
+        let all = &replication.settled.groups;
+        let end_of = |group| {
+            Some((
+                group,
+                all.get(&group)
+                    .map(|own| own.first + own.runs.len() as u64)?,
+            ))
         };
-        let wanted = Vec::from_iter(groups.into_iter().map(|group| (group, open(group).end)));
-        while !self.is_cut_off()
-            && wanted
-                .iter()
-                .any(|(group, end)| open(*group).next().is_some_and(|first| first < *end))
+        let wanted = Vec::from_iter(groups.into_iter().filter_map(end_of));
+        while wanted
+            .iter()
+            .any(|(group, end)| all.get(group).is_some_and(|own| own.awaits(*end)))
         {
             self.tend_settled();
             tokio::time::sleep(ENDS_LOOK).await;
@@ -267,6 +284,9 @@ impl Node {
     /// Asks leaders how far their logs are, and tells them what they have not heard. Called by the ticker.
     pub(super) fn tend_settled(&self) {
         let Some(replication) = &self.replication else {
+            return;
+        };
+        let Some(_alone) = replication.settled.saying.try_lock() else {
             return;
         };
         let leader_of = |group| {

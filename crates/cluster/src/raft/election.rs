@@ -121,7 +121,10 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
         }
         since = Instant::now();
         let last = shared.log.last_log_id();
-        let wanted = shared.may_vote_for(last).await && shared.is_wanted(&voters, times).await;
+        // Its log may lack the entry that removed it.
+        let wanted = shared.members().contains(&shared.links.node().0)
+            && shared.may_vote_for(last).await
+            && shared.is_wanted(&voters, times).await;
         wait = match wanted {
             true => {
                 if raft.trigger().elect().await.is_err() {

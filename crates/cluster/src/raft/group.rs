@@ -458,11 +458,14 @@ impl<M: SnapshotMachine> Shared<M> {
             return BTreeSet::new();
         };
         let metrics = raft.server_metrics();
-        let known: BTreeSet<u64> = {
-            let metrics = metrics.borrow();
-            metrics.membership_config.membership().voter_ids().collect()
-        };
-        if let Some(believed) = self.outside.leader(self.term()) {
+        let own = Arc::clone(&metrics.borrow().membership_config);
+        let known: BTreeSet<u64> = own.membership().voter_ids().collect();
+        // It may have been taken in since.
+        if let Some(believed) = self.outside.leader(self.term())
+            && believed
+                .committed
+                .is_none_or(|last| Some(last) >= *own.log_id())
+        {
             return believed.members;
         }
         match self.outside.last_members() {
@@ -604,7 +607,9 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         }
         match self.shared.leader() {
             Some(leader) if leader != self.shared.links.node() => {
-                if let Ok(body) = postcard::to_stdvec(&members) {
+                // The set is for leaders of the release before: this node's may be out of date.
+                let (MemberChange::Add(node) | MemberChange::Remove(node)) = change;
+                if let Ok(body) = postcard::to_stdvec(&(&members, node.0)) {
                     let stream = self.shared.stream;
                     self.shared
                         .links

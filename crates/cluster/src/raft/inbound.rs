@@ -206,6 +206,7 @@ impl<M: SnapshotMachine> Shared<M> {
         match postcard::take_from_bytes(&frame.body) {
             Ok((shown, rest)) => {
                 let committed = postcard::from_bytes(rest).unwrap_or_default();
+                self.end_past_term(from, &shown);
                 self.outside.hear(from, shown, committed);
             }
             Err(error) => garbled(from, &error),
@@ -227,8 +228,11 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     fn on_members(self: Arc<Self>, from: NodeId, frame: Frame) {
-        match postcard::from_bytes(&frame.body) {
-            Ok(members) => self.set_members(members),
+        match postcard::take_from_bytes(&frame.body) {
+            Ok((wanted, rest)) => match postcard::from_bytes(rest) {
+                Ok(node) => self.set_member(node, &wanted),
+                Err(_) => self.set_members(wanted),
+            },
             Err(error) => garbled(from, &error),
         }
     }

@@ -40,6 +40,18 @@ impl<M: SnapshotMachine> Shared<M> {
         });
     }
 
+    /// Puts one node in or takes it out, by whether it is among those wanted. All others stay as they are.
+    pub(super) fn set_member(self: &Arc<Self>, node: u64, wanted: &BTreeSet<u64>) {
+        let mut members = self.members();
+        let changes = match wanted.contains(&node) {
+            true => members.insert(node),
+            false => members.remove(&node),
+        };
+        if changes && !members.is_empty() {
+            self.set_members(members);
+        }
+    }
+
     /// A change has two steps, and the leader that began it may not have lived to the second.
     pub(super) fn finish_change(self: &Arc<Self>, raft: &Raft) {
         let members = Arc::clone(&raft.server_metrics().borrow().membership_config);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ pub(super) struct Shown {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Believed {
     pub(super) leader: NodeId,
-    committed: Option<LogId>,
+    pub(super) committed: Option<LogId>,
     pub(super) term: u64,
     pub(super) members: BTreeSet<u64>,
 }
@@ -127,6 +127,22 @@ impl<M: SnapshotMachine> Shared<M> {
         }
         // The log is cut where a leader has another entry, and no leader ever had this one.
         heartbeat(Some(LogId::new(LeaderId::new(0, u64::MAX), applied))).await;
+    }
+
+    /// Members that did not hear of their removal may have held elections among themselves. They believe no leader of an
+    /// earlier term, and none asks them for theirs. So it is made to vote for nobody in that term, and the next one is later.
+    pub(super) fn end_past_term(&self, leader: NodeId, shown: &Shown) {
+        let (term, nobody) = (self.term(), u64::MAX);
+        let request = VoteRequest::new(
+            Vote::new(term, nobody),
+            Some(LogId::new(LeaderId::new(term, nobody), 0)),
+        );
+        if shown.term < term
+            && let Ok(body) = postcard::to_stdvec(&request)
+        {
+            self.links
+                .send(leader, Kind::Vote, self.stream, self.links.number(), &body);
+        }
     }
 
     /// Shows the leader to the nodes that are no members.

@@ -1,0 +1,187 @@
+#!/usr/bin/env python3
+"""Faults and operations at random, on a cluster with small journals, under `sluicemq-perf soak`.
+
+Fails when the soak's oracle does, when an operation is not done, or when members differ in the end. Knows processes and
+the HTTP API; what needs a network of its own is in cluster/faults.rs.
+"""
+
+import argparse
+import base64
+import json
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+PATIENCE_S = 60
+# The soak's last seconds are without faults.
+CALM_S = 15
+LOGIN = "Basic " + base64.b64encode(b"guest:guest").decode()
+
+
+def free_addresses():
+    """The same after each start of a node, and below the ports that the system gives to whoever dials."""
+    for port in random.sample(range(12_000, 32_000), 1_000):
+        with socket.socket() as probe:
+            if probe.connect_ex(("127.0.0.1", port)):
+                yield f"127.0.0.1:{port}"
+
+
+def wait_until(what, holds):
+    end = time.monotonic() + PATIENCE_S
+    while not holds():
+        if time.monotonic() > end:
+            raise SystemExit(f"waited in vain until {what}")
+        time.sleep(0.1)
+
+
+class Node:
+    def __init__(self, number, folder, addresses):
+        self.number = number
+        self.data = folder / str(number)
+        self.listeners = {name: next(addresses) for name in ("amqp", "management", "metrics", "cluster")}
+        self.process = None
+
+    def start(self, program, nodes):
+        settings = [f"listeners.{name}={address}" for name, address in self.listeners.items()] + [
+            f"cluster.node={self.number}",
+            "cluster.nodes=" + ",".join(f"{node.number}@{node.listeners['cluster']}" for node in nodes),
+            "cluster.secret=what the nodes of the test know",
+            "storage.journal_file_size=1MiB",
+            "storage.journal_cap=4MiB",
+        ]
+        with open(f"{self.data}.log", "a") as log:
+            words = [program, "--data-dir", self.data, *(f"--set={setting}" for setting in settings)]
+            self.process = subprocess.Popen(words, stderr=log)
+
+    def stop(self, how):
+        if self.process.poll() is not None:
+            raise SystemExit(f"node {self.number} has ended by itself")
+        self.process.send_signal(how)
+        self.process.wait(PATIENCE_S)
+
+    def ask(self, method, path, body=None):
+        url = f"http://{self.listeners['management']}/api/{path}"
+        headers = {"Authorization": LOGIN, "Content-Type": "application/json"}
+        request = urllib.request.Request(url, body and json.dumps(body).encode(), headers, method=method)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S) as answer:
+            return json.loads(answer.read() or "null")
+
+    def serves(self):
+        try:
+            return self.ask("GET", "overview")
+        except OSError:
+            return False
+
+
+class Cluster:
+    def __init__(self, program, nodes, dice):
+        self.program, self.nodes, self.dice = program, nodes, dice
+
+    def start(self, nodes):
+        for node in nodes:
+            node.start(self.program, self.nodes)
+        for node in nodes:
+            wait_until(f"node {node.number} serves", node.serves)
+
+    def restart(self, nodes, how=signal.SIGKILL):
+        for node in nodes:
+            node.stop(how)
+        time.sleep(self.dice.uniform(0, 3))
+        self.start(nodes)
+
+    def pause(self, node):
+        node.process.send_signal(signal.SIGSTOP)
+        time.sleep(self.dice.uniform(0.5, 5))
+        node.process.send_signal(signal.SIGCONT)
+
+    def lose_disk(self, node):
+        node.stop(signal.SIGKILL)
+        shutil.rmtree(node.data)
+        self.start([node])
+        self.await_voters()
+
+    def shrink_and_grow(self, node, through):
+        path = f"queues/quorum/replicas/on/rabbit-{node.number}@127.0.0.1"
+        results = through.ask("DELETE", f"{path}/shrink")
+        time.sleep(self.dice.uniform(0, 4))
+        results += through.ask("POST", f"{path}/grow", {"strategy": "even"})
+        if any(result["result"] != "ok" for result in results):
+            raise SystemExit(f"members do not change: {results}")
+        self.await_voters()
+
+    def groups(self):
+        ask = self.nodes[0].ask
+        return [ask("GET", f"queues/quorum/%2F/{queue['name']}/status") for queue in ask("GET", "queues")]
+
+    def await_voters(self):
+        def voters(members):
+            return sum(member["Membership"] == "voter" and "Term" in member for member in members)
+
+        wait_until("all members vote", lambda: all(voters(members) == 3 for members in self.groups()))
+
+    def are_members_equal(self):
+        return all(len({(own.get("Last Applied"), own.get("Messages")) for own in members}) == 1 for members in self.groups())
+
+    def suffer(self):
+        node, other = self.dice.sample(self.nodes, 2)
+        faults = {
+            "kill": lambda: self.restart([node]),
+            "kill two": lambda: self.restart([node, other]),
+            "kill all": lambda: self.restart(self.nodes),
+            "stop": lambda: self.restart([node], signal.SIGTERM),
+            "pause": lambda: self.pause(node),
+            "lose disk": lambda: self.lose_disk(node),
+            "shrink and grow": lambda: self.shrink_and_grow(node, other),
+            "rebalance": lambda: node.ask("POST", "rebalance/queues"),
+        }
+        name = self.dice.choice(list(faults))
+        print(f"{time.strftime('%X')} {name}: node {node.number}", flush=True)
+        faults[name]()
+
+
+def play(cluster, perf, seconds):
+    cluster.start(cluster.nodes)
+    uris = [f"--uri=amqp://{node.listeners['amqp']}" for node in cluster.nodes]
+    soak = subprocess.Popen([perf, "soak", f"--time={seconds}", "--queues=4", "--rate=2000", "--keep", *uris])
+    try:
+        wait_until("the soak has its queues", lambda: len(cluster.groups()) == 4)
+        end = time.monotonic() + seconds - CALM_S
+        while time.monotonic() < end:
+            time.sleep(cluster.dice.uniform(0.5, 3))
+            cluster.suffer()
+        if soak.wait():
+            raise SystemExit("the soak has failed")
+    finally:
+        soak.kill()
+    wait_until("all members are equal", cluster.are_members_equal)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--time", type=int, default=300, metavar="SECONDS")
+    parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="of the choice of faults")
+    parser.add_argument("--programs", type=Path, default=Path(__file__).parent / "../target/release", metavar="DIR")
+    options = parser.parse_args()
+    folder, addresses = Path(tempfile.mkdtemp()), free_addresses()
+    print(f"--seed {options.seed}; after a failure data and logs stay in {folder}", flush=True)
+    nodes = [Node(number, folder, addresses) for number in range(1, options.nodes + 1)]
+    try:
+        cluster = Cluster(options.programs / "sluicemq", nodes, random.Random(options.seed))
+        play(cluster, options.programs / "sluicemq-perf", options.time)
+    finally:
+        for process in filter(None, (node.process for node in nodes)):
+            process.kill()
+            process.wait()
+    shutil.rmtree(folder)
+    print("all members are equal")
+
+
+if __name__ == "__main__":
+    main()
