@@ -27,6 +27,16 @@ fn what_is_confirmed_while_the_node_of_a_queue_starts_is_in_the_queue() {
 }
 
 #[test]
+fn a_queue_of_another_node_takes_its_capacity_and_the_message_that_tips_it() {
+    let trio = Trio::start();
+    trio.channel(1)
+        .declare(&QueueSpec::durable("q").argument("x-capacity-messages", 10));
+    let publisher = trio.channel(2);
+    (0..11).for_each(|_| publisher.put_all("q", ["m"]));
+    assert_eq!(publisher.ready("q"), 11);
+}
+
+#[test]
 fn a_publisher_goes_on_when_its_full_queue_is_emptied_after_a_restart() {
     let mut trio = Trio::start();
     trio.channel(1)

@@ -10,6 +10,7 @@ pub(crate) mod alarm;
 mod freed;
 pub(crate) mod gate;
 pub(crate) mod hold;
+mod known_size;
 mod lines;
 pub(crate) mod memory;
 mod memory_limit;

@@ -18,6 +18,7 @@ use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::hold::Cause;
+use super::known_size::KnownSize;
 use super::lines::Lines;
 use super::memory::ENTRY_BYTES;
 use super::memory_limit::MemoryLimit;
@@ -79,7 +80,7 @@ impl Load {
         self.memory_bytes += more.memory_bytes;
     }
 
-    fn take_off(&mut self, less: Load) {
+    pub(super) fn take_off(&mut self, less: Load) {
         self.messages = self.messages.saturating_sub(less.messages);
         self.bytes = self.bytes.saturating_sub(less.bytes);
         self.memory_bytes = self.memory_bytes.saturating_sub(less.memory_bytes);
@@ -89,9 +90,7 @@ impl Load {
 /// What the lock guards.
 pub(crate) struct GateState {
     pub(crate) fullness: Fullness,
-    /// The queue's size as it said last.
-    bytes: u64,
-    messages: u64,
+    known: KnownSize,
     /// What was let in and has not arrived.
     under_way: Load,
     under_way_at: Timestamp,
@@ -140,8 +139,7 @@ impl GateState {
     fn new(settings: &QueueSettings) -> Self {
         Self {
             fullness: Fullness::new(CapacityLimits::of(settings)),
-            bytes: 0,
-            messages: 0,
+            known: KnownSize::default(),
             under_way: Load::default(),
             under_way_at: Timestamp::default(),
             lines: Lines::default(),
@@ -188,10 +186,7 @@ impl GateState {
     }
 
     fn size(&self) -> (u64, u64) {
-        (
-            self.bytes + self.under_way.bytes,
-            self.messages + self.under_way.messages,
-        )
+        self.known.with(self.under_way)
     }
 
     fn is_closed_for_new(&self, node: &Node) -> bool {
@@ -389,7 +384,7 @@ impl Gate {
         state
             .memory
             .note(resident_bytes, state.under_way.memory_bytes);
-        (state.bytes, state.messages) = (counts.bytes(), counts.messages());
+        state.known.set(counts.messages(), counts.bytes());
         if let Some(keep_bytes) = state.memory.page_out() {
             node.page_out(queue, keep_bytes);
             node.flow.watch(queue.id);
@@ -410,10 +405,11 @@ impl Gate {
     ) {
         let mut state = self.state();
         state.under_way.take_off(arrived);
-        let under_way_bytes = state.under_way.memory_bytes;
-        state.memory.note(0, under_way_bytes);
+        state.known.landed(arrived);
+        let under_way = state.under_way;
+        state.memory.note(0, under_way.memory_bytes);
         if let Some((messages, bytes)) = size {
-            (state.messages, state.bytes) = (messages, bytes);
+            state.known.told(messages, bytes, under_way);
         }
         self.note(node, queue, now, &mut state);
     }
@@ -558,7 +554,8 @@ impl Gate {
         let (overdue, late, again) = {
             let mut state = self.state();
             if now.since(state.under_way_at) > Millis(UNDER_WAY_MAX_MS) {
-                state.under_way = Load::default();
+                let lost = std::mem::take(&mut state.under_way);
+                state.known.landed(lost);
                 let resident_bytes = state.memory.resident_bytes;
                 state.memory.note(resident_bytes, 0);
             }
