@@ -31,7 +31,7 @@ use rustc_hash::FxHashMap;
 use storage::{Location, Run, StoreId, Tier};
 
 use self::cold::{Cold, StateLock};
-use self::storm::Storm;
+use self::storm::Storms;
 use self::uncommitted::Uncommitted;
 pub(crate) use self::unreadable::Unreadable;
 use crate::bounds::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
@@ -96,10 +96,7 @@ pub(crate) struct QueueState {
     pub(crate) traffic: QueueTraffic,
     /// Boxed as all that most queues never need.
     pub(crate) deaths: Option<Box<QueueDeaths>>,
-    /// Publishes that it refused since it was full.
-    pub(crate) refusals: Option<Box<Storm>>,
-    /// Messages that could not be read from the disk.
-    pub(crate) unreadable: Option<Box<Storm>>,
+    pub(crate) storms: Option<Box<Storms>>,
     /// Dead letters on their way out.
     pub(crate) letters: Option<Box<Departing>>,
     /// Arguments of those consumers that have any, for listings.
@@ -204,8 +201,7 @@ impl Queue {
             ledger: Ledger::default(),
             read_ahead: None,
             traffic: QueueTraffic::default(),
-            refusals: None,
-            unreadable: None,
+            storms: None,
             deaths: None,
             letters: None,
             consumer_arguments: None,
@@ -822,9 +818,8 @@ impl Queue {
                 state.memory.refused(id, content);
                 if why == RefusedBecause::Overflow {
                     self.ended(node, state, id, content);
-                    if let Some(messages) =
-                        state.refusals.get_or_insert_default().add(clock::now(), 1)
-                    {
+                    let storm = &mut state.storms.get_or_insert_default().refusals;
+                    if let Some(messages) = storm.add(clock::now(), 1) {
                         node.incident(self, IncidentKind::PublishesRefused { messages });
                     }
                 }
@@ -999,6 +994,7 @@ mod tests {
     #[test]
     fn a_queue_that_nobody_uses_takes_a_kibibyte_beside_its_definition() {
         let definition = size_of::<(VhostName, QueueName, QueueId, Lane, Option<ExchangeName>)>();
-        assert!(size_of::<Queue>() - definition <= 1_024);
+        let bytes = size_of::<Queue>() - definition;
+        assert!(bytes <= 1_024, "{bytes} bytes");
     }
 }

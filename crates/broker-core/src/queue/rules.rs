@@ -47,7 +47,8 @@ pub(super) struct Rules {
     pub(super) delivery_limit: Option<u32>,
     pub(super) expire_anywhere: bool,
     pub(super) poison_loop_returns: Option<u32>,
-    consumer_timeout_ms: Option<u64>,
+    /// `NO_LIMIT` is for ever.
+    consumer_timeout_ms: u64,
     retry: Option<Box<DelayedRetry>>,
 }
 
@@ -89,7 +90,7 @@ impl Rules {
             delivery_limit: settings.delivery_limit,
             expire_anywhere: settings.expire_anywhere,
             poison_loop_returns: settings.poison_loop_returns,
-            consumer_timeout_ms: settings.consumer_timeout_ms,
+            consumer_timeout_ms: settings.consumer_timeout_ms.unwrap_or(NO_LIMIT),
             retry: settings.delayed_retry.map(Box::new),
         }
     }
@@ -99,8 +100,7 @@ impl Rules {
     /// late, handed out and late again without end.
     // rabbitmq: quorum, consumer timeout
     pub(super) fn timeout_of(&self, own: Option<u64>) -> u64 {
-        own.or(self.consumer_timeout_ms)
-            .map_or(NO_LIMIT, |timeout_ms| timeout_ms.max(1))
+        own.unwrap_or(self.consumer_timeout_ms).max(1)
     }
 
     /// Whether there is any length limit.

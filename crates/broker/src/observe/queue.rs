@@ -119,14 +119,14 @@ impl Broker {
     /// was none or the queue is gone.
     pub fn refused_publishes(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().queue(queue)?;
-        queue.with_state(|state| state.refusals.as_ref()?.so_far())
+        queue.with_state(|state| state.storms.as_ref()?.refusals.so_far())
     }
 
     /// Messages that could not be read from this node's disk when their turn came: how many times, and when last;
     /// `None` when all could, or the queue is gone.
     pub fn unreadable_messages(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().queue(queue)?;
-        queue.with_state(|state| state.unreadable.as_ref()?.so_far())
+        queue.with_state(|state| state.storms.as_ref()?.unreadable.so_far())
     }
 
     /// Who holds deliveries of a queue, and since when the oldest of each; the longest first.

@@ -6,6 +6,15 @@ use broker_core::{Millis, Timestamp};
 /// Least time between two events about one queue.
 const TELL_EVERY: Millis = Millis(60_000);
 
+/// One for each kind of trouble.
+#[derive(Debug, Default)]
+pub(crate) struct Storms {
+    /// Publishes that the queue refused since it was full.
+    pub(crate) refusals: Storm,
+    /// Messages that could not be read from the disk.
+    pub(crate) unreadable: Storm,
+}
+
 /// See the module. Under the queue's lock.
 #[derive(Debug, Default)]
 pub(crate) struct Storm {

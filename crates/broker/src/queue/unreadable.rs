@@ -47,7 +47,7 @@ impl Queue {
         for Unreadable { holder, entry, .. } in unreadable {
             machine.set_aside(*holder, *entry, now + TRY_AGAIN_AFTER, effects);
         }
-        let storm = state.unreadable.get_or_insert_default();
+        let storm = &mut state.storms.get_or_insert_default().unreadable;
         if let Some(messages) = storm.add(now, unreadable.len() as u64) {
             let why = node.why_unreadable(self.store(), &first.content);
             node.incident(self, IncidentKind::MessagesUnreadable { messages, why });
