@@ -251,9 +251,10 @@ quorum:
   # A message that one consumer returns more than so many times within a minute is reported with
   # the consumer and its client, also in classic queues. A number, or unlimited for no reports.
   poison_loop_returns: 10
-  # Replica groups that the node's quorum queues are spread over, 1 to 256. A queue stays in the
-  # group it was made in: the number may be raised for a data folder, but not lowered. In a cluster
-  # with five or more, the last two are for queues with an unusual x-quorum-initial-group-size.
+  # Replica groups that the quorum queues of a cluster are spread over, 1 to 256; a node that stands
+  # alone puts them all into the first. A queue stays in the group it was made in: the number may be
+  # raised for a data folder, but not lowered. In a cluster with five or more, the last two are for
+  # queues with an unusual x-quorum-initial-group-size.
   groups: 8
 
 # Nodes that share quorum queues, users, policies and topology. A node without `nodes` stands alone.

@@ -180,24 +180,7 @@ impl Broker {
     /// # Errors
     /// The rules refuse the change, or the node has failed.
     pub async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
-        match self.housed(change) {
-            Some(housed) => self.node.apply(&housed).await,
-            None => self.node.apply(change).await,
-        }
-    }
-
-    /// A queue that an operator declares lives on the node that was asked, if nobody says otherwise.
-    fn housed(&self, change: &MetadataChange) -> Option<MetadataChange> {
-        let MetadataChange::DeclareQueue(declaration) = change else {
-            return None;
-        };
-        let home = self.node.core_node();
-        let is_homeless = declaration.node.0 == 0 && home.0 != 0;
-        is_homeless.then(|| {
-            let mut declaration = declaration.clone();
-            declaration.node = home;
-            MetadataChange::DeclareQueue(declaration)
-        })
+        self.node.apply(change).await
     }
 
     /// The metadata, behind a short read lock: never to be held across an await.

@@ -43,6 +43,7 @@ mod outbox;
 mod placements;
 mod pressure;
 mod queue;
+mod queue_home;
 mod record;
 mod recovery;
 mod replication;

@@ -70,11 +70,6 @@ const END_TOLD_MAX: Duration = Duration::from_secs(1);
 const END_LOOK: Duration = Duration::from_millis(1);
 
 impl Broker {
-    /// How many replica groups quorum queues are spread over.
-    pub fn group_count(&self) -> u32 {
-        self.node().options.groups
-    }
-
     /// What a queue holds; nothing when it is gone.
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().queue(queue)?;

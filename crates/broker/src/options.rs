@@ -16,7 +16,7 @@ pub struct BrokerOptions {
     pub data_dir: PathBuf,
     /// Sizes of the journal and the segments.
     pub storage: storage::Options,
-    /// Replica groups that quorum queues are spread over; at least 1. May grow between starts.
+    /// Replica groups that the quorum queues of a cluster are spread over; at least 1. May grow between starts.
     pub groups: u32,
     /// Threads that apply committed entries; at least 1.
     pub commit_threads: usize,

@@ -125,7 +125,7 @@ fn declare(broker: &Broker, number: usize) -> std::pin::Pin<Box<dyn Future<Outpu
         connection: None,
         user: None,
         node: Default::default(),
-        groups: broker.group_count(),
+        groups: 1,
         group: None,
     };
     Box::pin(async move {

@@ -65,8 +65,7 @@ pub(crate) async fn import(
 
 /// Answers how many changes it took, and how many queues are left out.
 async fn import_one(broker: &Broker, definitions: &Definitions) -> Result<(usize, usize), Refusal> {
-    let groups = broker.group_count();
-    let changes = definitions.changes(&broker.metadata(), Default::default(), groups)?;
+    let changes = definitions.changes(&broker.metadata())?;
     let count = changes.len();
     Ok((count, broker.import(changes).await?.len()))
 }

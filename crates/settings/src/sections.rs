@@ -293,7 +293,7 @@ pub struct Quorum {
     pub expire_anywhere: bool,
     /// Returns of one message by one consumer within a minute above which it is reported.
     pub poison_loop_returns: Cap,
-    /// Replica groups that the node's quorum queues are spread over.
+    /// Replica groups that the quorum queues of a cluster are spread over.
     pub groups: u32,
 }
 

@@ -33,13 +33,6 @@ fn is_predeclared(name: &str) -> bool {
     name.is_empty() || name.starts_with("amq.")
 }
 
-/// The node's word on what an import makes.
-#[derive(Clone, Copy, Debug)]
-struct Place {
-    node: NodeId,
-    groups: u32,
-}
-
 impl Definitions {
     /// Gives users that come with a password in the clear the hash and the algorithm that `hash` answers;
     /// one that comes with a hash keeps it. To be called before `changes`, which knows hashes only.
@@ -68,20 +61,14 @@ impl Definitions {
         }
     }
 
-    /// The changes that bring the metadata to what these definitions of a cluster say. `node` and
-    /// `groups` are those of a `QueueDeclaration`.
+    /// The changes that bring the metadata to what these definitions of a cluster say. Where queues will live is left open.
     ///
     /// # Errors
     /// `DefinitionsNameless`, and `DefinitionsVhostMissing` for an element of a vhost that neither exists nor is
     /// defined. Everything else shows when the changes are applied.
-    pub fn changes(
-        &self,
-        metadata: &Metadata,
-        node: NodeId,
-        groups: u32,
-    ) -> Result<Vec<MetadataChange>> {
+    pub fn changes(&self, metadata: &Metadata) -> Result<Vec<MetadataChange>> {
         self.check_elements()?;
-        let mut import = Import::new(metadata, None, Place { node, groups });
+        let mut import = Import::new(metadata, None);
         import.users(
             self.users.as_deref().unwrap_or_default(),
             self.hashing_algorithm(),
@@ -128,10 +115,8 @@ impl Definitions {
         &self,
         metadata: &Metadata,
         vhost: &VhostName,
-        node: NodeId,
-        groups: u32,
     ) -> Result<Vec<MetadataChange>> {
-        let mut import = Import::new(metadata, Some(vhost.clone()), Place { node, groups });
+        let mut import = Import::new(metadata, Some(vhost.clone()));
         import.vhost_of(None)?;
         import.in_vhosts(self)?;
         Ok(import.changes)
@@ -142,18 +127,16 @@ struct Import<'a> {
     metadata: &'a Metadata,
     /// The one vhost that everything goes into.
     into: Option<VhostName>,
-    place: Place,
     /// Vhosts that the definitions bring.
     defined: Vec<VhostName>,
     changes: Vec<MetadataChange>,
 }
 
 impl<'a> Import<'a> {
-    fn new(metadata: &'a Metadata, into: Option<VhostName>, place: Place) -> Self {
+    fn new(metadata: &'a Metadata, into: Option<VhostName>) -> Self {
         Self {
             metadata,
             into,
-            place,
             defined: Vec::new(),
             changes: Vec::new(),
         }
@@ -343,8 +326,8 @@ impl<'a> Import<'a> {
                         arguments: queue_arguments(&queue.arguments, kind),
                         connection: None,
                         user: None,
-                        node: self.place.node,
-                        groups: self.place.groups,
+                        node: NodeId::default(),
+                        groups: 1,
                         group: None,
                     }));
             }

@@ -17,9 +17,7 @@ fn exporter() -> Exporter {
 
 fn import(metadata: &mut Metadata, json: Json) -> Result<(), String> {
     let definitions: Definitions = serde_json::from_value(json).map_err(|e| e.to_string())?;
-    let changes = definitions
-        .changes(metadata, NodeId(0), 8)
-        .map_err(|r| r.to_string())?;
+    let changes = definitions.changes(metadata).map_err(|r| r.to_string())?;
     apply_all(metadata, changes)
 }
 
@@ -200,7 +198,7 @@ fn one_vhost_names_no_vhost_and_no_user_and_goes_into_another() {
     let other = VhostName::new("old");
     let read: Definitions = serde_json::from_value(json.clone()).unwrap();
     for _ in 0..2 {
-        let changes = read.changes_in(&metadata, &other, NodeId(0), 8).unwrap();
+        let changes = read.changes_in(&metadata, &other).unwrap();
         apply_all(&mut metadata, changes).unwrap();
     }
     let back = Definitions::of_vhost(&metadata, &other, &exporter()).unwrap();
@@ -269,7 +267,7 @@ fn elements_of_a_missing_vhost_stop_the_import() {
     ] {
         assert_eq!(import(&mut metadata, element), Err(text.into()));
     }
-    let into = Definitions::default().changes_in(&metadata, &"nope".into(), NodeId(0), 1);
+    let into = Definitions::default().changes_in(&metadata, &"nope".into());
     assert_eq!(
         into.map_err(|refusal| refusal.to_string()),
         Err(text.into())

@@ -229,7 +229,7 @@ pub struct QueueDeclaration {
     /// The node that asks, where a classic queue will live.
     #[serde(default)]
     pub node: NodeId,
-    /// How many replica groups there are; a quorum queue joins one of them. At least 1.
+    /// Of how many replica groups a quorum queue joins one; at least 1. The node that asks knows.
     #[serde(default = "one_group")]
     pub groups: u32,
     /// The very group that it joins, from 0, where the node that asks has chosen one.

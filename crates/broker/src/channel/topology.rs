@@ -332,7 +332,7 @@ impl Channel {
             connection: self.connection(),
             user: Some(self.holder.session.options.user.clone()),
             node: self.node.core_node(),
-            groups: self.node.options.groups,
+            groups: 1,
             group: None,
         };
         if declaration.exclusive {

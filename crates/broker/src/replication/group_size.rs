@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use amqp::Value;
-use broker_core::metadata::{MetadataChange, Outcome, QueueDeclaration};
+use broker_core::metadata::{Outcome, QueueDeclaration};
 use broker_core::settings::QueueKind;
 use cluster::NodeId;
 use tokio::time::{Instant, sleep};
@@ -99,37 +99,28 @@ impl Replication {
             .for_each(|demand| demand.size = demand.size.min(nodes));
         demands
     }
+
+    /// Over how many groups usual queues are spread, and the very group for this one if it is unusual.
+    pub(crate) fn groups_for(&self, node: &Node, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
+        let asked = wanted.arguments.get(ARGUMENT).and_then(Value::as_i64);
+        let size = self.size_for(asked.and_then(|size| u32::try_from(size).ok()));
+        let spare = spare(node.options.groups);
+        // A program of the release before would put it into another group.
+        let is_unusual = size != self.size_for(None)
+            && node
+                .other_nodes()
+                .into_iter()
+                .all(|other| node.runs_errands(other));
+        let led = spare.clone().filter(|group| {
+            node.leader_of(group + 1)
+                .is_some_and(|leader| !node.is_gone(leader))
+        });
+        let group = is_unusual.then(|| choose(size, led, &self.demands(node)));
+        (spare.start, group.flatten())
+    }
 }
 
 impl Node {
-    /// The declaration with the groups that are open to it. `None` for other changes, and without a cluster.
-    pub(crate) fn placed(&self, change: &MetadataChange) -> Option<MetadataChange> {
-        let (Some(replication), MetadataChange::DeclareQueue(wanted)) = (&self.replication, change)
-        else {
-            return None;
-        };
-        let asked = wanted.arguments.get(ARGUMENT).and_then(Value::as_i64);
-        let size = replication.size_for(asked.and_then(|size| u32::try_from(size).ok()));
-        let spare = spare(self.options.groups);
-        // A program of the release before would put it into another group.
-        let is_unusual = size != replication.size_for(None)
-            && self
-                .other_nodes()
-                .into_iter()
-                .all(|node| self.runs_errands(node));
-        let led = spare.clone().filter(|group| {
-            self.leader_of(group + 1)
-                .is_some_and(|leader| !self.is_gone(leader))
-        });
-        Some(MetadataChange::DeclareQueue(QueueDeclaration {
-            groups: spare.start,
-            group: is_unusual
-                .then(|| choose(size, led, &replication.demands(self)))
-                .flatten(),
-            ..wanted.clone()
-        }))
-    }
-
     /// Returns when the group of a queue that was declared with an unusual size has its members, or cannot have them now.
     pub(crate) async fn shaped(&self, outcome: &Outcome) {
         let (Some(replication), Some(record)) = (&self.replication, outcome.declared_queue())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker::observe::{IncidentKind, MessageState, QueueDisk};
 use broker::{Broker, BrokerOptions, StorageOptions};
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
 
 use crate::client::{Client, Left, open, quorum};
 
@@ -299,17 +299,64 @@ async fn a_start_looks_into_segments_when_they_are_needed() {
     }
 }
 
+/// How often the text stands in the files below a folder.
+fn copies_on_disk(dir: &Path, text: &str) -> usize {
+    let paths = std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let copies = paths.map(|path| match path.is_dir() {
+        true => copies_on_disk(&path, text),
+        false => String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default())
+            .matches(text)
+            .count(),
+    });
+    copies.sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_for_ten_queues_of_a_kind_is_written_once() {
+    for arguments in [&[][..], &quorum()] {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = reopen(dir.path()).await;
+        let mut client = Client::connect(&broker);
+        let queues = Vec::from_iter((0..10).map(|number| format!("q{number}")));
+        for queue in &queues {
+            client.declare(queue, true, arguments).await;
+            client.bind(queue, "amq.fanout", "").await;
+        }
+        client.channel.confirm_select().unwrap();
+        client.publish("amq.fanout", "", &body(7));
+        client.channel.end_turn();
+        client.confirmed(1).await;
+        assert_eq!(copies_on_disk(dir.path(), &body(7)), 1, "{arguments:?}");
+        for queue in &queues {
+            assert_eq!(client.drain(queue).await, [body(7)]);
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_fewer_groups_than_its_queues_need_does_not_start_and_says_so() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
-    for number in 0..8 {
-        client.declare(&format!("q{number}"), true, &quorum()).await;
-    }
-    client.session.close().await;
+    let declaration = QueueDeclaration {
+        vhost: "/".into(),
+        queue: "q".into(),
+        server_named: false,
+        durable: true,
+        exclusive: false,
+        auto_delete: false,
+        arguments: quorum().into_iter().collect(),
+        connection: None,
+        user: None,
+        node: Default::default(),
+        groups: 1,
+        group: Some(7),
+    };
+    let change = MetadataChange::DeclareQueue(declaration);
+    broker.apply(&change).await.unwrap();
     broker.shutdown().await.unwrap();
-    drop((client, broker));
+    drop(broker);
     let mut options = BrokerOptions::new(dir.path());
     options.groups = 2;
     let Err(error) = Broker::open(options.clone()).await else {

@@ -104,10 +104,9 @@ async fn import(
     body: Bytes,
 ) -> Result<Response> {
     let definitions = parse(&body)?;
-    let groups = api.broker().group_count();
     let changes = {
         let metadata = api.broker().metadata();
-        let changes = definitions.changes(&metadata, Default::default(), groups)?;
+        let changes = definitions.changes(&metadata)?;
         with_access_for(&caller.user, changes, |vhost| metadata.vhost(vhost).is_ok())
     };
     apply(&api, changes).await
@@ -148,9 +147,7 @@ async fn import_vhost(
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
     let definitions = parse(&body)?;
-    let groups = api.broker().group_count();
-    let changes =
-        definitions.changes_in(&api.broker().metadata(), &vhost, Default::default(), groups)?;
+    let changes = definitions.changes_in(&api.broker().metadata(), &vhost)?;
     apply(&api, changes).await
 }
 

@@ -224,7 +224,7 @@ async fn put(
         connection: None,
         user: Some(caller.user.clone()),
         node: Default::default(),
-        groups: api.broker().group_count(),
+        groups: 1,
         group: None,
     };
     Ok(put_answer(
