@@ -204,7 +204,10 @@ fn nodes_behind_one_name_find_each_other() {
     channel.declare(&QueueSpec::quorum("q"));
     assert!(channel.publish_confirmed(&Publication::to_queue("q", "a")));
     trio.kill(3);
-    assert!(channel.publish_confirmed(&Publication::to_queue("q", "b")));
+    // If it led, what is sent before it is missed is nacked.
+    expect_soon("a confirm", &true, || {
+        channel.publish_confirmed(&Publication::to_queue("q", "b"))
+    });
     trio.restart(&[3]);
     trio.channel(3).expect_ready("q", 2);
 }
