@@ -420,7 +420,7 @@ impl Cluster {
         group.covered(applied);
     }
 
-    /// The faults end: every node is up, a proposal goes through, all hold the same.
+    /// The faults end: every node is up, a proposal goes through, all hold the same and vote.
     async fn come_right(&mut self) -> Result<(), Violation> {
         self.network.heal();
         for node in 1..=self.faults.nodes {
@@ -433,13 +433,13 @@ impl Cluster {
         tracing::info!("the faults are over, and something is confirmed");
         let behind = |cluster: &Self| {
             let last = cluster.oracle.last_index();
-            let mut nodes = cluster.nodes.values();
-            nodes.any(|node| node.group.status().applied_index < last)
+            let mut members = cluster.nodes.values().map(|node| node.group.status());
+            members.any(|member| member.applied_index < last || !member.votes)
         };
         while behind(self) {
             if Instant::now() > end {
                 return Err(Violation::Stuck {
-                    what: "a member does not catch up",
+                    what: "a member does not catch up, or does not get its vote",
                 });
             }
             sleep(Duration::from_millis(500)).await;

@@ -102,6 +102,7 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
             return;
         };
         shared.end_tail_if_removed(&raft).await;
+        shared.caught_up_as_leader().await;
         look = shared.links.next_look(LOOK_EVERY);
         let (leads, voters) = {
             let metrics = metrics.borrow();

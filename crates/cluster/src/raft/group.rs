@@ -29,7 +29,7 @@ use super::network::{Network, Sending};
 use super::newcomer::{Founding, Newcomer};
 use super::outside::{Believed, Outside};
 use super::replay::ReplayedLog;
-use super::types::Raft;
+use super::types::{LogId, Raft};
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
     ReplicaGroup, Role,
@@ -394,6 +394,12 @@ impl<M: SnapshotMachine> Shared<M> {
         };
         let metrics = raft.server_metrics();
         metrics.borrow().vote.leader_id().get_term()
+    }
+
+    /// The last entry that is applied here, if it is of this term. Then so is all that earlier terms have committed.
+    pub(super) fn applied_in(&self, term: u64) -> Option<LogId> {
+        let applied = self.raft.get()?.data_metrics().borrow().last_applied;
+        applied.filter(|last| last.leader_id.term == term)
     }
 
     /// Whether a majority has answered this leader lately. The others elect nobody before.

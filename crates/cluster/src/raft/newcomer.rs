@@ -438,6 +438,14 @@ impl<M: SnapshotMachine> Shared<M> {
         all.then(|| answers.into_iter().map(|answer| answer.memory).collect())
     }
 
+    /// A member that is behind may be elected, and then no leader tells it what is committed.
+    pub(super) async fn caught_up_as_leader(&self) {
+        if self.newcomer.is_behind() {
+            let applied = self.leading_term().and_then(|term| self.applied_in(term));
+            self.caught_up(applied.map(|last| last.index)).await;
+        }
+    }
+
     /// The leader's word on what is committed came, and was taken in.
     pub(super) async fn caught_up(&self, commit_index: Option<u64>) {
         let applied = self.applied_index.load(Ordering::Acquire);

@@ -160,10 +160,7 @@ impl<M: SnapshotMachine> Shared<M> {
         if outside.is_empty() {
             return;
         }
-        let committed = self
-            .raft()
-            .and_then(|raft| raft.data_metrics().borrow().last_applied);
-        let committed = committed.filter(|last| last.leader_id.term == term);
+        let committed = self.applied_in(term);
         if let Ok(body) = postcard::to_stdvec(&(Shown { term, members }, committed)) {
             for node in outside {
                 // One that is away is shown the next one.
