@@ -247,6 +247,7 @@ impl Groups {
             pressure.add(run.blob_bytes);
             let mut settles = run.logged.then(|| group.settles.lock());
             let mut staged = group.staging.begin();
+            staged.make_way(run.batch.len());
             if let Some(settles) = &mut settles {
                 settles.depart(&mut staged);
             }

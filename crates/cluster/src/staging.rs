@@ -22,6 +22,8 @@ pub const BATCH_COMMANDS: usize = 1024;
 pub const IN_FLIGHT_EAGER: usize = 4;
 /// A batch of this many bytes gains less by growing than the copies cost that it takes.
 pub const BATCH_LARGE_BYTES: usize = 32 * 1024;
+/// So many bytes of commands are worth an entry of their own, however busy the group is.
+const BATCH_ALONE_BYTES: usize = BATCH_BYTES / 4;
 /// Below this many entries in flight a large batch is proposed.
 pub const IN_FLIGHT_LARGE: usize = 16;
 /// Full batches are proposed up to this many entries in flight; more wait here and say so by `has_room`.
@@ -143,6 +145,15 @@ impl<C: Send + 'static> AppliedObserver for Staging<C> {
 }
 
 impl<C: Send + 'static> Staged<'_, C> {
+    /// So many bytes of commands will follow, in a buffer of their own. If they are many, what has gathered goes ahead
+    /// of them: their buffer can become the entry without being copied.
+    pub fn make_way(&mut self, bytes: usize) {
+        let state = self.state.as_mut().filter(|state| state.commands > 0);
+        if let Some(state) = state.filter(|_| bytes >= BATCH_ALONE_BYTES) {
+            state.end_batch();
+        }
+    }
+
     /// See `Staging::stage`. The length of the buffer on entry is the command's offset in the entry.
     pub fn command(&mut self, logged: bool, context: Option<C>, build: impl FnOnce(&mut Vec<u8>)) {
         self.commands(1, logged, context, build);
@@ -201,9 +212,14 @@ impl<C> State<C> {
         self.commands += count;
         self.logged |= logged;
         if self.buffer.len() >= BATCH_BYTES || self.commands >= BATCH_COMMANDS {
-            let batch = self.cut();
-            self.full.push_back(batch);
+            self.end_batch();
         }
+    }
+
+    /// The batch that grows counts as full.
+    fn end_batch(&mut self) {
+        let batch = self.cut();
+        self.full.push_back(batch);
     }
 
     /// Ends the batch that grows, and begins the next one with about as much room.

@@ -141,6 +141,28 @@ fn a_busy_group_gathers_what_an_idle_one_takes_at_once() {
 }
 
 #[test]
+fn what_has_gathered_makes_way_for_many_bytes_and_not_for_few() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let member = node.group(1);
+    member.machine.close_gate();
+    (0..IN_FLIGHT_EAGER as u64).for_each(|number| member.stage(number));
+    for (number, bytes) in [(10, 100), (11, 100), (12, BATCH_BYTES / 2)] {
+        let mut staged = member.staging.begin();
+        staged.make_way(bytes);
+        staged.command(true, Some(number), |buffer| command(buffer, number, bytes));
+    }
+    member.machine.open_gate();
+    wait_until("all is applied", || {
+        member.machine.numbers().len() == IN_FLIGHT_EAGER + 3
+    });
+    let applied = member.machine.applied.lock().split_off(IN_FLIGHT_EAGER);
+    let entries = Vec::from_iter(applied.into_iter().map(|entry| entry.contexts));
+    assert_eq!(entries, [vec![10, 11], vec![12]]);
+    node.stop();
+}
+
+#[test]
 fn full_batches_go_while_others_are_in_flight_up_to_a_bound_that_shows() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
