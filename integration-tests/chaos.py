@@ -41,22 +41,22 @@ def wait_until(what, holds):
 
 
 class Node:
-    def __init__(self, number, folder, addresses):
-        self.number = number
+    def __init__(self, number, program, journal_mib, folder, addresses):
+        self.number, self.program, self.journal_mib = number, program, journal_mib
         self.data = folder / str(number)
         self.listeners = {name: next(addresses) for name in ("amqp", "management", "metrics", "cluster")}
         self.process = None
 
-    def start(self, program, nodes):
+    def start(self, nodes):
         settings = [f"listeners.{name}={address}" for name, address in self.listeners.items()] + [
             f"cluster.node={self.number}",
             "cluster.nodes=" + ",".join(f"{node.number}@{node.listeners['cluster']}" for node in nodes),
             "cluster.secret=what the nodes of the test know",
-            "storage.journal_file_size=1MiB",
-            "storage.journal_cap=4MiB",
+            f"storage.journal_file_size={self.journal_mib // 4}MiB",
+            f"storage.journal_cap={self.journal_mib}MiB",
         ]
         with open(f"{self.data}.log", "a") as log:
-            words = [program, "--data-dir", self.data, *(f"--set={setting}" for setting in settings)]
+            words = [self.program, "--data-dir", self.data, *(f"--set={setting}" for setting in settings)]
             self.process = subprocess.Popen(words, stderr=log)
 
     def stop(self, how):
@@ -85,7 +85,7 @@ class Cluster:
 
     def start(self, nodes):
         for node in nodes:
-            node.start(self.program, self.nodes)
+            node.start(self.nodes)
         for node in nodes:
             wait_until(f"node {node.number} serves", node.serves)
 
@@ -94,6 +94,16 @@ class Cluster:
             node.stop(how)
         time.sleep(self.dice.uniform(0, 3))
         self.start(nodes)
+
+    def upgrade(self):
+        """One node after the other; while programs are mixed, any node is killed."""
+        for node in (node for node in self.nodes if node.program != self.program):
+            time.sleep(self.dice.uniform(2, 5))
+            print(f"{time.strftime('%X')} upgrade: node {node.number}", flush=True)
+            node.program = self.program
+            self.restart([node], signal.SIGTERM)
+            time.sleep(self.dice.uniform(2, 5))
+            self.restart([self.dice.choice(self.nodes)])
 
     def pause(self, node):
         node.process.send_signal(signal.SIGSTOP)
@@ -152,6 +162,7 @@ def play(cluster, perf, seconds):
     try:
         wait_until("the soak has its queues", lambda: len(cluster.groups()) == 4)
         end = time.monotonic() + seconds - CALM_S
+        cluster.upgrade()
         while time.monotonic() < end:
             time.sleep(cluster.dice.uniform(0.5, 3))
             cluster.suffer()
@@ -168,12 +179,16 @@ def main():
     parser.add_argument("--time", type=int, default=300, metavar="SECONDS")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="of the choice of faults")
     parser.add_argument("--programs", type=Path, default=Path(__file__).parent / "../target/release", metavar="DIR")
+    parser.add_argument("--journal", type=int, default=4, metavar="MIB", help="the cap of each node's, 4 at least")
+    parser.add_argument("--upgrade-from", type=Path, metavar="PROGRAM", help="a sluicemq of the release before, to begin with")
     options = parser.parse_args()
+    program = options.programs / "sluicemq"
     folder, addresses = Path(tempfile.mkdtemp()), free_addresses()
     print(f"--seed {options.seed}; after a failure data and logs stay in {folder}", flush=True)
-    nodes = [Node(number, folder, addresses) for number in range(1, options.nodes + 1)]
+    first_program = options.upgrade_from or program
+    nodes = [Node(number, first_program, options.journal, folder, addresses) for number in range(1, options.nodes + 1)]
     try:
-        cluster = Cluster(options.programs / "sluicemq", nodes, random.Random(options.seed))
+        cluster = Cluster(program, nodes, random.Random(options.seed))
         play(cluster, options.programs / "sluicemq-perf", options.time)
     finally:
         for process in filter(None, (node.process for node in nodes)):
