@@ -6,7 +6,9 @@ the HTTP API; what needs a network of its own is in cluster/faults.rs.
 """
 
 import argparse
+import asyncio
 import base64
+import contextlib
 import json
 import random
 import shutil
@@ -14,6 +16,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.request
 from pathlib import Path
@@ -21,6 +24,7 @@ from pathlib import Path
 PATIENCE_S = 60
 # The soak's last seconds are without faults.
 CALM_S = 15
+CHUNKS_UNDER_WAY_MAX = 256
 LOGIN = "Basic " + base64.b64encode(b"guest:guest").decode()
 
 
@@ -40,17 +44,51 @@ def wait_until(what, holds):
         time.sleep(0.1)
 
 
+def delay_way(entrance, target, delay_s):
+    """What goes through the entrance arrives so much later, both ways. Needs no netem, which many kernels lack."""
+
+    async def carry(reader, writer):
+        under_way = asyncio.Queue(CHUNKS_UNDER_WAY_MAX)
+
+        async def take():
+            with contextlib.suppress(OSError):
+                while chunk := await reader.read(1 << 18):
+                    await under_way.put((time.monotonic() + delay_s, chunk))
+            await under_way.put(None)
+
+        taking = asyncio.create_task(take())
+        with contextlib.suppress(OSError), contextlib.closing(writer):
+            while next_chunk := await under_way.get():
+                await asyncio.sleep(next_chunk[0] - time.monotonic())
+                writer.write(next_chunk[1])
+                await writer.drain()
+        taking.cancel()
+
+    async def connect(near_reader, near_writer):
+        with contextlib.suppress(OSError), contextlib.closing(near_writer):
+            far_reader, far_writer = await asyncio.open_connection(*target.split(":"))
+            await asyncio.gather(carry(near_reader, far_writer), carry(far_reader, near_writer))
+
+    async def serve():
+        await (await asyncio.start_server(connect, *entrance.split(":"))).serve_forever()
+
+    threading.Thread(target=asyncio.run, args=[serve()], daemon=True).start()
+
+
 class Node:
-    def __init__(self, number, program, journal_mib, folder, addresses):
-        self.number, self.program, self.journal_mib = number, program, journal_mib
+    def __init__(self, number, program, options, folder, addresses):
+        self.number, self.program, self.journal_mib = number, program, options.journal
         self.data = folder / str(number)
         self.listeners = {name: next(addresses) for name in ("amqp", "management", "metrics", "cluster")}
         self.process = None
+        self.dialled_at = next(addresses) if options.delay else self.listeners["cluster"]
+        if options.delay:
+            delay_way(self.dialled_at, self.listeners["cluster"], options.delay / 1000)
 
     def start(self, nodes):
         settings = [f"listeners.{name}={address}" for name, address in self.listeners.items()] + [
             f"cluster.node={self.number}",
-            "cluster.nodes=" + ",".join(f"{node.number}@{node.listeners['cluster']}" for node in nodes),
+            "cluster.nodes=" + ",".join(f"{node.number}@{node.dialled_at}" for node in nodes),
             "cluster.secret=what the nodes of the test know",
             f"storage.journal_file_size={self.journal_mib // 4}MiB",
             f"storage.journal_cap={self.journal_mib}MiB",
@@ -179,6 +217,7 @@ def main():
     parser.add_argument("--time", type=int, default=300, metavar="SECONDS")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="of the choice of faults")
     parser.add_argument("--programs", type=Path, default=Path(__file__).parent / "../target/release", metavar="DIR")
+    parser.add_argument("--delay", type=int, default=0, metavar="MS", help="between nodes, each way")
     parser.add_argument("--journal", type=int, default=4, metavar="MIB", help="the cap of each node's, 4 at least")
     parser.add_argument("--upgrade-from", type=Path, metavar="PROGRAM", help="a sluicemq of the release before, to begin with")
     options = parser.parse_args()
@@ -186,7 +225,7 @@ def main():
     folder, addresses = Path(tempfile.mkdtemp()), free_addresses()
     print(f"--seed {options.seed}; after a failure data and logs stay in {folder}", flush=True)
     first_program = options.upgrade_from or program
-    nodes = [Node(number, first_program, options.journal, folder, addresses) for number in range(1, options.nodes + 1)]
+    nodes = [Node(number, first_program, options, folder, addresses) for number in range(1, options.nodes + 1)]
     try:
         cluster = Cluster(program, nodes, random.Random(options.seed))
         play(cluster, options.programs / "sluicemq-perf", options.time)
