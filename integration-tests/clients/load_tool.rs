@@ -1,26 +1,18 @@
 //! The load tool as a user runs it: what it counts, what it finds, and that it leaves nothing behind.
 //! Faults that no real broker commits are planted in the tool's own tests.
 
-use std::path::Path;
 use std::process::{Command, Output};
 
 use integration_tests::request::queue_declare;
-use integration_tests::{QueueSpec, Trial, say};
+use integration_tests::{QueueSpec, Trial, programs, say};
 use serde_json::Value as Json;
 
 /// Runs the tool against the broker under test.
 #[track_caller]
 fn perf(trial: &Trial, words: &[&str]) -> Output {
-    let test = std::env::current_exe().expect("The system tells the path of a running program.");
-    let profile = test.parent().and_then(Path::parent);
-    let program = profile
-        .expect("Tests lie in PROFILE/deps.")
-        .join("sluicemq-perf");
-    let hint = "run `cargo build -p perf` first";
-    assert!(program.exists(), "{} is missing: {hint}", program.display());
     let uri = format!("amqp://{}", trial.address());
     let (command, flags) = words.split_first().expect("A command comes first.");
-    Command::new(program)
+    Command::new(programs::built("sluicemq-perf"))
         .args([command, "--uri", &uri])
         .args(flags)
         .output()

@@ -24,6 +24,7 @@ mod overview;
 mod roster;
 mod scene;
 mod small_journal;
+mod soak;
 mod tenants;
 mod through_a_follower;
 mod trio;

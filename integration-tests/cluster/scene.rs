@@ -13,6 +13,7 @@ use crate::invariants::{
     settled_stays_settled,
 };
 use crate::machines::Machines;
+use crate::soak::Soak;
 use crate::trio::{NODES, Trio};
 
 /// How long the cluster is left alone between two faults.
@@ -33,6 +34,7 @@ pub(crate) struct Scene {
     pub(crate) trio: Trio,
     history: History,
     clients: Clients,
+    soak: Soak,
     /// Nodes without a majority, and when.
     alone: Vec<(u64, Range<Instant>)>,
 }
@@ -51,10 +53,12 @@ impl Scene {
             .map(|node| (node, trio.node(node).address()))
             .collect();
         let clients = Clients::start(&nodes, &history);
+        let soak = Soak::start(nodes.iter().map(|(_, address)| *address));
         Some(Scene {
             trio,
             history,
             clients,
+            soak,
             alone: Vec::new(),
         })
     }
@@ -90,6 +94,7 @@ impl Scene {
             trio,
             history,
             clients,
+            soak,
             alone,
         } = self;
         assert!(
@@ -105,6 +110,7 @@ impl Scene {
         }
         let events = history.events();
         let mut wrong = lost;
+        wrong.extend(soak.judge());
         wrong.extend(settled_stays_settled::judge(&history));
         wrong.extend(order_is_kept::judge(&events));
         for (node, alone) in &alone {

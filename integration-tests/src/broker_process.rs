@@ -508,18 +508,7 @@ fn binary() -> PathBuf {
     if let Some(path) = env::var_os("SLUICEMQ_TEST_BINARY") {
         return path.into();
     }
-    let test = env::current_exe().expect("The system tells the path of a running program.");
-    let profile = test
-        .parent()
-        .and_then(Path::parent)
-        .expect("Tests lie in PROFILE/deps.");
-    let binary = profile.join("sluicemq");
-    assert!(
-        binary.exists(),
-        "{} is missing: run `cargo build -p server` first",
-        binary.display()
-    );
-    binary
+    crate::programs::built("sluicemq")
 }
 
 fn end(child: &mut Child) {

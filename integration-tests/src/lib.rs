@@ -10,6 +10,7 @@ pub mod differences;
 pub mod http;
 pub mod login;
 pub mod ports;
+pub mod programs;
 pub mod request;
 pub mod socket;
 pub mod trial;
