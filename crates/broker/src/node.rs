@@ -357,7 +357,8 @@ impl Node {
     /// The queue is there for everybody.
     pub(crate) fn publish_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
-        self.queues.insert(id, queue);
+        self.queues.insert(id, queue.clone());
+        self.note_limits(&queue);
         // Last: one that was heard of and is not there counts as deleted.
         self.heard_of_queues_below(id.0 + 1);
     }

@@ -656,6 +656,7 @@ impl Queue {
     /// Arguments or policies say something else.
     pub(crate) fn reconfigure(self: &Arc<Self>, node: &Node, settings: &QueueSettings) {
         self.gate.reconfigure(node, self, settings);
+        node.note_limits(self);
         // A follower as well: it stamps messages by them, and may come to lead.
         self.set_rules(settings);
         self.enforce_rules(node);

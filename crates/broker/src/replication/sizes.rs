@@ -1,7 +1,7 @@
 //! Queues with a capacity hold publishers on nodes that have no copy of them as well: whoever decides in one says how
 //! large it is, with each answer to a batch and whenever that has changed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use broker_core::metadata::QueueId;
 use cluster::{NodeId, Skill};
@@ -14,14 +14,18 @@ use crate::node::Node;
 use crate::queue::{Lane, Queue};
 use crate::record::{Blob, Command, Commands};
 
-/// What nodes without a copy were told last: messages and bytes. Bounded by the queues
-/// with a capacity, once for each node.
 #[derive(Default)]
-pub(super) struct Told(Mutex<HashMap<(QueueId, NodeId), (u64, u64)>>);
+pub(super) struct Told {
+    /// What nodes without a copy were told last: messages and bytes. Bounded by the queues with a capacity, once for
+    /// each node.
+    sizes: Mutex<HashMap<(QueueId, NodeId), (u64, u64)>>,
+    /// Queues that have a limit, or had one a second ago: a look at all others would be a tenth of what idle ones cost.
+    limited: Mutex<HashSet<QueueId>>,
+}
 
 impl Told {
     pub(super) fn forget(&self, node: NodeId) {
-        self.0.lock().retain(|(_, to), _| *to != node);
+        self.sizes.lock().retain(|(_, to), _| *to != node);
     }
 }
 
@@ -55,10 +59,21 @@ impl Node {
         }
     }
 
+    /// The queue is new, or its settings are.
+    pub(crate) fn note_limits(&self, queue: &Queue) {
+        if let Some(replication) = self.replication.as_ref().filter(|_| !queue.gate.is_free()) {
+            replication.told.limited.lock().insert(queue.id);
+        }
+    }
+
     /// Finds who has not been told, since links, leaders or limits are new. Called once a second.
     pub(super) fn spread_sizes(&self) {
-        let limited = self.queues.iter().filter(|queue| !queue.gate.is_free());
-        for queue in Vec::from_iter(limited.map(|queue| queue.clone())) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let limited = std::mem::take(&mut *replication.told.limited.lock());
+        for queue in limited.into_iter().filter_map(|id| self.queue(id)) {
+            self.note_limits(&queue);
             self.spread_size(&queue);
         }
     }
@@ -72,7 +87,7 @@ impl Node {
             return;
         }
         // Under the lock, so that an older size does not pass a newer one.
-        let mut told = replication.told.0.lock();
+        let mut told = replication.told.sizes.lock();
         let size = size(queue);
         if told.insert((queue.id, to), size) != Some(size) {
             self.say_size(to, queue.id, size);
@@ -96,11 +111,11 @@ impl Node {
         let Some(replication) = &self.replication else {
             return;
         };
-        let told = Vec::from_iter(replication.told.0.lock().keys().copied());
+        let told = Vec::from_iter(replication.told.sizes.lock().keys().copied());
         for (id, to) in told {
             match self.queue(id).filter(|queue| !self.is_away(queue)) {
                 Some(queue) => self.tell_size(to, &queue),
-                None => drop(replication.told.0.lock().remove(&(id, to))),
+                None => drop(replication.told.sizes.lock().remove(&(id, to))),
             }
         }
     }
