@@ -20,10 +20,13 @@ pub(crate) trait Witness: Send + Sync {
     /// Notes kept deliveries; answers how many were seen for the first time.
     fn note(&self, kept: &[Sighting]) -> u64;
 
-    /// Whether a consumer shall remember what it kept until its acks are certain.
+    /// Whether a consumer shall tell of each arrival, and remember what it kept until its acks are certain.
     fn wants_certainty(&self) -> bool {
         false
     }
+
+    /// A delivery has come. Its consumer may keep it much later, or not at all.
+    fn arrived(&self, _delivery: &Sighting) {}
 
     /// The broker has handled the acks of these.
     fn settled(&self, _kept: &[Sighting]) {}

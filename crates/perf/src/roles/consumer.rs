@@ -63,6 +63,8 @@ pub(crate) struct Consumer {
     incoming: Incoming,
     service: Option<Service<Delivery>>,
     first_deliveries: u32,
+    /// Asked of the witness once.
+    wants_certainty: bool,
     /// Deliveries since the last ack, and the last of them.
     unacked: u32,
     unacked_tag: u64,
@@ -94,6 +96,7 @@ impl Consumer {
     pub(crate) fn new(plan: ConsumerPlan) -> Self {
         Self {
             service: (plan.service_ns > 0).then(|| Service::new(plan.service_ns)),
+            wants_certainty: plan.witness.wants_certainty(),
             plan,
             stage: Stage::Waiting,
             subscribed: 0,
@@ -311,6 +314,9 @@ impl Consumer {
                 if !delivery.redelivered {
                     self.order.note(&sighting, &*self.plan.witness);
                 }
+                if self.wants_certainty {
+                    self.plan.witness.arrived(&sighting);
+                }
                 delivery.sighting = Some(sighting);
             }
             // Bodies too small for a stamp are nobody's.
@@ -415,7 +421,7 @@ impl Consumer {
             return;
         }
         turn.tally.counts.distinct += self.plan.witness.note(&self.sightings);
-        if self.plan.witness.wants_certainty() {
+        if self.wants_certainty {
             self.remembered.extend_from_slice(&self.sightings);
         }
         self.sightings.clear();

@@ -13,6 +13,7 @@ use crate::random::Random;
 /// Remembers what it was told.
 #[derive(Default)]
 struct Notes {
+    arrived: Mutex<Vec<u64>>,
     kept: Mutex<Vec<u64>>,
     settled: Mutex<Vec<u64>>,
 }
@@ -26,6 +27,10 @@ impl Witness for Notes {
 
     fn wants_certainty(&self) -> bool {
         true
+    }
+
+    fn arrived(&self, delivery: &Sighting) {
+        self.arrived.lock().unwrap().push(delivery.sequence);
     }
 
     fn settled(&self, kept: &[Sighting]) {
@@ -277,6 +282,7 @@ fn a_slow_consumer_acknowledges_one_by_one_and_asks_to_be_woken() {
     bench.deliver(1, false, &body(0, 16));
     bench.deliver(2, false, &body(1, 16));
     assert!(bench.sent().is_empty());
+    assert_eq!(*bench.notes.arrived.lock().unwrap(), [0, 1]);
     assert_eq!(bench.with_turn(50, Consumer::pump), Some(101));
     assert_eq!(bench.pump(101), [ack(1, false)]);
     assert_eq!(bench.pump(201), [ack(2, false)]);

@@ -3,10 +3,13 @@
 //!
 //! | the broker may | it may not |
 //! |---|---|
-//! | deliver again, marked as redelivered, what was not surely acknowledged | deliver again without the mark |
+//! | deliver again, marked as redelivered, what was not surely acknowledged | deliver twice without the mark |
 //! | deliver or lose what it did not confirm | lose what it confirmed |
 //! | | deliver again what was surely acknowledged: the channel was closed in peace, and soon, after the ack |
 //! | | deliver what was never published |
+//!
+//! A delivery is judged when it arrives, and marks in whatever order: across a change of the leader two consumers may have
+//! the same message in hand, and the first may be the slower.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -18,6 +21,7 @@ use crate::verify::{Sighting, Witness};
 const CONFIRMED: u8 = 1;
 const KEPT: u8 = 2;
 const SETTLED: u8 = 4;
+const CAME_UNMARKED: u8 = 8;
 
 /// Messages of one producer that are accounted for; a soak ends before it publishes more.
 pub(crate) const MESSAGES_PER_PRODUCER_MAX: u64 = 100_000_000;
@@ -159,23 +163,21 @@ impl Account {
 
 impl Witness for Oracle {
     fn note(&self, kept: &[Sighting]) -> u64 {
-        let mut first = 0;
-        for sighting in kept {
-            // An absurd number can only be a damaged body, which is counted as such.
-            if sighting.sequence >= MESSAGES_PER_PRODUCER_MAX {
-                continue;
-            }
-            let Some(mut account) = self.account(sighting.producer) else {
-                continue;
-            };
-            let known = account.known(sighting.sequence);
-            let before = *known;
-            *known |= KEPT;
-            drop(account);
-            first += u64::from(before & KEPT == 0);
-            self.check_again(sighting, before);
+        let known = kept
+            .iter()
+            .filter_map(|sighting| self.learn(sighting, KEPT));
+        known.filter(|before| before & KEPT == 0).count() as u64
+    }
+
+    fn arrived(&self, delivery: &Sighting) {
+        let mark = if delivery.redelivered {
+            0
+        } else {
+            CAME_UNMARKED
+        };
+        if let Some(before) = self.learn(delivery, mark) {
+            self.check_again(delivery, before);
         }
-        first
     }
 
     fn shares_channel(&self, earlier: &Sighting, later: u64) -> bool {
@@ -194,20 +196,27 @@ impl Witness for Oracle {
 
     fn settled(&self, kept: &[Sighting]) {
         for sighting in kept {
-            if sighting.sequence < MESSAGES_PER_PRODUCER_MAX
-                && let Some(mut account) = self.account(sighting.producer)
-            {
-                *account.known(sighting.sequence) |= SETTLED;
-            }
+            self.learn(sighting, SETTLED);
         }
     }
 }
 
 impl Oracle {
+    /// Adds to what is known of a message, and answers what was before.
+    fn learn(&self, sighting: &Sighting, news: u8) -> Option<u8> {
+        // An absurd number can only be a damaged body, which is counted as such.
+        if sighting.sequence >= MESSAGES_PER_PRODUCER_MAX {
+            return None;
+        }
+        let mut account = self.account(sighting.producer)?;
+        let known = account.known(sighting.sequence);
+        Some(std::mem::replace(known, *known | news))
+    }
+
     fn check_again(&self, sighting: &Sighting, before: u8) {
         let wrong = if before & SETTLED != 0 {
             "acknowledged and delivered again"
-        } else if before & KEPT != 0 && !sighting.redelivered {
+        } else if before & CAME_UNMARKED != 0 && !sighting.redelivered {
             "delivered again without the mark"
         } else {
             return;
@@ -293,20 +302,34 @@ mod tests {
     fn a_marked_redelivery_is_fine_until_the_ack_was_certain() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 1, &[]));
+        oracle.arrived(&sighting(0, false));
         oracle.note(&[sighting(0, false)]);
-        oracle.note(&[sighting(0, true)]);
+        oracle.arrived(&sighting(0, true));
         assert!(oracle.judge().is_clean());
         oracle.settled(&[sighting(0, true)]);
-        oracle.note(&[sighting(0, true)]);
+        oracle.arrived(&sighting(0, true));
         assert_eq!(oracle.judge().settled_again, 1);
+    }
+
+    #[test]
+    fn what_two_consumers_had_in_hand_at_once_may_be_kept_by_both_in_any_order() {
+        let oracle = Oracle::new(1);
+        let (first, second) = (sighting(0, false), sighting(0, true));
+        oracle.published(&record(0, 1, &[]));
+        oracle.arrived(&first);
+        oracle.arrived(&second);
+        oracle.note(&[second]);
+        oracle.settled(&[second]);
+        oracle.note(&[first]);
+        assert!(oracle.judge().is_clean());
     }
 
     #[test]
     fn a_redelivery_without_its_mark_is_a_violation() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 1, &[]));
-        oracle.note(&[sighting(0, false)]);
-        oracle.note(&[sighting(0, false)]);
+        oracle.arrived(&sighting(0, false));
+        oracle.arrived(&sighting(0, false));
         assert_eq!(oracle.judge().unmarked_again, 1);
     }
 
