@@ -331,7 +331,7 @@ impl Channel {
             arguments: declare.arguments,
             connection: self.connection(),
             user: Some(self.holder.session.options.user.clone()),
-            node: self.node.core_node(),
+            node: Default::default(),
             groups: 1,
             group: None,
         };

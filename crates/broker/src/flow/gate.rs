@@ -91,8 +91,7 @@ impl Load {
 pub(crate) struct GateState {
     pub(crate) fullness: Fullness,
     known: KnownSize,
-    /// What was let in and has not arrived.
-    under_way: Load,
+    /// When something was let in last.
     under_way_at: Timestamp,
     /// Channels that the queue holds, those that wait and those that only tipped it.
     lines: Lines<Arc<Holder>, Parked>,
@@ -140,7 +139,6 @@ impl GateState {
         Self {
             fullness: Fullness::new(CapacityLimits::of(settings)),
             known: KnownSize::default(),
-            under_way: Load::default(),
             under_way_at: Timestamp::default(),
             lines: Lines::default(),
             guilty: false,
@@ -186,7 +184,7 @@ impl GateState {
     }
 
     fn size(&self) -> (u64, u64) {
-        self.known.with(self.under_way)
+        self.known.total()
     }
 
     fn is_closed_for_new(&self, node: &Node) -> bool {
@@ -198,11 +196,11 @@ impl GateState {
     }
 
     fn depart(&mut self, now: Timestamp, load: Load) {
-        if self.memory.resident_bytes + self.under_way.memory_bytes == 0 {
+        if self.memory.resident_bytes + self.known.under_way().memory_bytes == 0 {
             // It may be one that is larger than the limit.
             self.memory.beyond_bytes += load.memory_bytes;
         }
-        self.under_way.add(load);
+        self.known.depart(load);
         self.under_way_at = now;
     }
 
@@ -210,7 +208,7 @@ impl GateState {
     fn has_memory(&mut self, node: &Node, queue: &Queue, load: Load) -> bool {
         let own = self
             .memory
-            .takes(self.under_way.memory_bytes, load.memory_bytes);
+            .takes(self.known.under_way().memory_bytes, load.memory_bytes);
         if !own {
             self.memory.is_full = true;
             if let Some(keep_bytes) = self.memory.page_out_for(load.memory_bytes) {
@@ -377,13 +375,15 @@ impl Gate {
         let mut state = self.state();
         let state = &mut *state;
         // More than this gate has let in: other nodes' messages, those that a start brings back.
-        let let_in = arrived.memory_bytes.min(state.under_way.memory_bytes);
+        let let_in = arrived
+            .memory_bytes
+            .min(state.known.under_way().memory_bytes);
         state.memory.beyond_bytes +=
             resident_bytes.saturating_sub(state.memory.resident_bytes + let_in);
-        state.under_way.take_off(arrived);
+        state.known.landed(arrived);
         state
             .memory
-            .note(resident_bytes, state.under_way.memory_bytes);
+            .note(resident_bytes, state.known.under_way().memory_bytes);
         state.known.set(counts.messages(), counts.bytes());
         if let Some(keep_bytes) = state.memory.page_out() {
             node.page_out(queue, keep_bytes);
@@ -404,12 +404,11 @@ impl Gate {
         arrived: Load,
     ) {
         let mut state = self.state();
-        state.under_way.take_off(arrived);
         state.known.landed(arrived);
-        let under_way = state.under_way;
-        state.memory.note(0, under_way.memory_bytes);
+        let under_way_bytes = state.known.under_way().memory_bytes;
+        state.memory.note(0, under_way_bytes);
         if let Some((messages, bytes)) = size {
-            state.known.told(messages, bytes, under_way);
+            state.known.told(messages, bytes);
         }
         self.note(node, queue, now, &mut state);
     }
@@ -455,7 +454,7 @@ impl Gate {
         }
         let mut state = self.state();
         state.fullness.set_limits(CapacityLimits::of(settings));
-        let under_way_bytes = state.under_way.memory_bytes;
+        let under_way_bytes = state.known.under_way().memory_bytes;
         // Not told while there was nothing to watch.
         state.memory.resident_bytes = self.resident_bytes.load(Ordering::Relaxed);
         state.memory.reconfigure(settings, under_way_bytes);
@@ -554,7 +553,7 @@ impl Gate {
         let (overdue, late, again) = {
             let mut state = self.state();
             if now.since(state.under_way_at) > Millis(UNDER_WAY_MAX_MS) {
-                let lost = std::mem::take(&mut state.under_way);
+                let lost = state.known.under_way();
                 state.known.landed(lost);
                 let resident_bytes = state.memory.resident_bytes;
                 state.memory.note(resident_bytes, 0);
