@@ -1,11 +1,11 @@
-//! A leader that stands still for a moment and goes on, before anybody else wants to lead.
+//! A leader that stands still and goes on: before anybody else wants to lead, or when somebody does already.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 
-use crate::trio::{NODES, Trio};
+use crate::trio::{NODES, Trio, others};
 
 /// Longer than a leader decides without an answer of the others, shorter than they wait for it.
 const STANDSTILL: Duration = Duration::from_millis(900);
@@ -37,4 +37,26 @@ fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
             consumer.ack(delivery);
         }
     }
+}
+
+#[test]
+fn a_leader_that_was_replaced_unawares_hands_out_nothing_that_is_acknowledged_meanwhile() {
+    let trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = trio.leader("q", 1);
+    let (own, other) = (trio.channel(leader), trio.channel(others(leader)[0]));
+    own.put_all("q", ["first", "second"]);
+    own.prefetch(1);
+    own.consume(&ConsumerSpec::of("q"));
+    let first = own.expect_delivery();
+    trio.node(leader).pause();
+    // It is read at once when the leader goes on, and makes room for the next.
+    own.ack(&first);
+    other.consume(&ConsumerSpec::of("q"));
+    let taken = other.expect_deliveries(2);
+    taken.iter().for_each(|delivery| other.ack(delivery));
+    other.close();
+    trio.node(leader).resume();
+    trio.channel(others(leader)[0]).put("q", "third");
+    assert_eq!(own.expect_texts(1), ["third"]);
 }

@@ -1,6 +1,6 @@
 //! What a consumer has in hand when the leader of its queue dies stays its own, whatever rules the queue has.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 
@@ -89,4 +89,40 @@ fn what_was_acknowledged_before_a_channel_of_a_follower_closed_outlives_all_node
     others(leader).iter().for_each(|node| trio.kill(*node));
     trio.restart(&[1, 2, 3]);
     assert_eq!(trio.channel(1).ready("q"), 0);
+}
+
+#[test]
+fn an_ack_counts_though_the_leader_has_given_the_message_to_another_meanwhile() {
+    let trio = Trio::start();
+    let (leader, consumer) = consume(&trio, &QueueSpec::quorum("q"));
+    consumer.put("q", "m");
+    let held = consumer.expect_delivery();
+    let (away, other) = (trio.node(others(leader)[0]), trio.channel(leader));
+    away.pause();
+    other.consume(&ConsumerSpec::of("q"));
+    assert!(other.expect_delivery().redelivered);
+    away.resume();
+    other.expect_consumers("q", 2);
+    consumer.ack(&held);
+    consumer.close();
+    other.close();
+    assert_eq!(trio.channel(leader).take_all("q"), [""; 0]);
+}
+
+#[test]
+fn a_close_waits_for_its_acks_however_long_the_group_has_been_stalled() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = trio.leader("q", 1);
+    let [first, second] = [(); 2].map(|()| trio.channel(leader));
+    first.put_all("q", ["a", "b"]);
+    let held = [&first, &second].map(|channel| channel.get_soon("q"));
+    others(leader).iter().for_each(|node| trio.kill(*node));
+    first.ack(&held[0]);
+    first.close();
+    second.ack(&held[1]);
+    let asked = Instant::now();
+    second.close();
+    // A lower bound, which no slow machine breaks.
+    assert!(asked.elapsed() > Duration::from_secs(1));
 }

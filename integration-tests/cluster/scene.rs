@@ -24,9 +24,6 @@ pub(crate) const FAULT: Duration = Duration::from_secs(4);
 const COMES_RIGHT_WITHIN: Duration = Duration::from_secs(60);
 /// How often each scenario happens; more by hand.
 const TURNS: &str = "SLUICEMQ_TEST_CLUSTER_TURNS";
-/// When set, the soak judges as well. Not always: with a slow disk it now and then sees messages again whose channel was
-/// closed in peace (`crates/README.md`, known limits).
-const SOAK: &str = "SLUICEMQ_TEST_CLUSTER_SOAK";
 
 pub(crate) fn turns() -> u64 {
     let turns = std::env::var(TURNS).ok();
@@ -37,7 +34,7 @@ pub(crate) struct Scene {
     pub(crate) trio: Trio,
     history: History,
     clients: Clients,
-    soak: Option<Soak>,
+    soak: Soak,
     /// Nodes without a majority, and when.
     alone: Vec<(u64, Range<Instant>)>,
 }
@@ -57,7 +54,7 @@ impl Scene {
             .collect();
         let clients = Clients::start(&nodes, &history);
         let addresses = nodes.iter().map(|(_, address)| *address);
-        let soak = std::env::var_os(SOAK).map(|_| Soak::start(addresses));
+        let soak = Soak::start(addresses);
         Some(Scene {
             trio,
             history,
@@ -114,7 +111,7 @@ impl Scene {
         }
         let events = history.events();
         let mut wrong = lost;
-        wrong.extend(soak.and_then(Soak::judge));
+        wrong.extend(soak.judge());
         wrong.extend(settled_stays_settled::judge(&history));
         wrong.extend(order_is_kept::judge(&events));
         for (node, alone) in &alone {

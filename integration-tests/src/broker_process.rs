@@ -13,7 +13,7 @@ use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use tempfile::TempDir;
 
 /// How long a broker may take to say that it is ready, recovery of a large journal included.
@@ -336,6 +336,10 @@ impl BrokerProcess {
     #[track_caller]
     pub fn pause(&self) {
         self.send(Signal::STOP);
+        // Its threads run on for a moment.
+        let child = WaitId::Pid(Pid::from_child(&self.running().child));
+        let halt = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::process::waitid(child, halt).expect("Our own child can be waited for.");
     }
 
     /// Lets a paused process go on.

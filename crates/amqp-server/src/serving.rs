@@ -226,12 +226,14 @@ impl Serving {
     /// Ends all channels; their publishes so far count.
     pub(crate) async fn close_channels(&mut self) {
         self.session.silence();
-        for mut open in self.channels.take_all() {
+        let closing = self.channels.take_all().into_iter().map(|mut open| {
             if open.touched {
                 open.channel.end_turn();
             }
-            open.channel.close().await;
-        }
+            open.channel.close()
+        });
+        // Side by side: each may wait for its acks to be committed.
+        futures::future::join_all(closing).await;
     }
 
     /// Does what the broker wants of this connection.

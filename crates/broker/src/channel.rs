@@ -13,7 +13,7 @@ mod settle;
 mod topology;
 mod transaction;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,6 +35,7 @@ use crate::holder::Holder;
 use crate::node::Node;
 use crate::observe::partners::Sending;
 use crate::queue::Queue;
+use crate::replication::LastSettles;
 use crate::route::InlineTurn;
 use crate::route_cache::RouteCache;
 
@@ -74,8 +75,10 @@ pub struct Channel {
     transaction: Transaction<transaction::HeldPublish, QueueId>,
     /// Bytes of the publishes that the transaction holds.
     transaction_bytes: usize,
-    /// Replica groups in whose queues it has settled something.
-    settled_in: BTreeSet<u32>,
+    /// What it has settled in replicated queues.
+    last_settles: LastSettles,
+    /// Whether it has settled something in a logged queue that only this node of a cluster has.
+    has_settled_locally: bool,
 }
 
 impl Channel {
@@ -103,7 +106,8 @@ impl Channel {
             sending: Sending::default(),
             transaction: Transaction::new(),
             transaction_bytes: 0,
-            settled_in: BTreeSet::new(),
+            last_settles: LastSettles::default(),
+            has_settled_locally: false,
         }
     }
 
@@ -198,14 +202,13 @@ impl Channel {
     /// Whoever ends a channel in order takes it that what was acknowledged is: the next leader must know, if this
     /// node dies a moment later.
     async fn log_settled(&mut self) {
-        let mut groups = std::mem::take(&mut self.settled_in);
         let (node, holder) = (&self.node, &self.holder);
-        if groups.remove(&LOCAL_LANE) {
+        if self.has_settled_locally {
             node.groups.barrier(LOCAL_LANE, &node.pressure, holder);
             // A full disk keeps nobody.
             let _ = timeout(LOGGED_WITHIN, holder.session.all_landed()).await;
         }
-        node.log_settled(groups).await;
+        node.log_settled(&self.last_settles).await;
     }
 
     /// Ends the channel: its consumers leave, what it holds goes back.

@@ -285,10 +285,6 @@ impl Queue {
             return first_inline_id;
         }
         self.suspend_if_unsure(node, &mut state);
-        let is_at_head = node.replicates(self.lane) && state.machine.counts().ready == 0;
-        if is_at_head {
-            state.waive_mark(true);
-        }
         let mut priority = None;
         for arrival in arrivals {
             // Whoever waits gets messages as they come: priorities order what has to wait.
@@ -325,9 +321,6 @@ impl Queue {
             state.arrived.add(load);
         }
         self.run(node, now, &mut state, after);
-        if is_at_head {
-            state.waive_mark(false);
-        }
         self.end_at_once(node, now, &mut state, after);
         first_inline_id
     }
@@ -377,7 +370,12 @@ impl Queue {
         after: &mut After,
     ) {
         self.act(node, after, |machine, now, effects| {
-            machine.settle(now, holder, entries, how, effects);
+            let held = machine.settle(now, holder, entries, how, effects);
+            // The others were taken from a node that was out of reach, and their client does not know: it has done
+            // the work. Only a replicated log gives numbers that are sure to mean the same messages still.
+            if (held as usize) < entries.len() && node.replicates(self.lane) {
+                machine.settled_before(now, entries, how, effects);
+            }
         });
     }
 
@@ -430,6 +428,9 @@ impl Queue {
         let mut state = self.state.lock();
         if state.is_ending(now) {
             return Err(QueueFault::BeingDeleted);
+        }
+        if self.has_stepped_down(node, &state) {
+            return Ok(());
         }
         let (id, tag) = (consumer.id, consumer.tag.clone());
         let QueueState {
@@ -598,6 +599,10 @@ impl Queue {
         if state.is_ending(now) {
             return Err(QueueFault::BeingDeleted);
         }
+        if self.has_stepped_down(node, &state) {
+            return Ok(None);
+        }
+        self.suspend_if_unsure(node, &mut state);
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
             let QueueState {
@@ -629,9 +634,14 @@ impl Queue {
     }
 
     /// Holds those of these messages that are ready, for this channel; answers which.
-    pub(crate) fn hold_chosen(&self, holder: &Arc<Holder>, entries: &[EntryId]) -> Vec<EntryId> {
+    pub(crate) fn hold_chosen(
+        &self,
+        node: &Node,
+        holder: &Arc<Holder>,
+        entries: &[EntryId],
+    ) -> Vec<EntryId> {
         let mut state = self.state.lock();
-        if state.deleted {
+        if state.deleted || self.has_stepped_down(node, &state) {
             return Vec::new();
         }
         state.holders.insert(holder.id, holder.clone());
@@ -664,7 +674,7 @@ impl Queue {
     }
 
     /// What its settings have no room for leaves, and deadlines begin to count. A node that starts does so afterwards.
-    fn enforce_rules(self: &Arc<Self>, node: &Node) {
+    pub(crate) fn enforce_rules(self: &Arc<Self>, node: &Node) {
         if node.is_starting() {
             return;
         }

@@ -28,6 +28,9 @@ mod snapshot;
 mod translation;
 mod up_to_date;
 mod wire;
+mod withheld;
+
+pub(crate) use self::settled::LastSettles;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -138,6 +141,7 @@ pub(crate) struct Replication {
     published: away::Published,
     balance: balance::Balance,
     settled: settled::Settled,
+    withheld: withheld::Withheld,
     told: sizes::Told,
     known: known::Known,
     leases: leases::Leases,
@@ -197,6 +201,7 @@ impl Replication {
             published: away::Published::default(),
             balance: balance::Balance::default(),
             settled: settled::Settled::default(),
+            withheld: withheld::Withheld::default(),
             told: sizes::Told::default(),
             known: known::Known::default(),
             leases: leases::Leases::default(),

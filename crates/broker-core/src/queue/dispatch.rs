@@ -176,11 +176,7 @@ impl<C: Handle> QueueMachine<C> {
         }
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
-            let next = self
-                .ready
-                .head()
-                .and_then(|head| self.table.id_at(head.place));
-            if let Some(next) = next.filter(|next| *next >= end)
+            if let Some(next) = self.next_ready().filter(|next| *next >= end)
                 && self.rotation.first(&mut self.leases).is_some()
             {
                 return Err(next);
@@ -190,6 +186,11 @@ impl<C: Handle> QueueMachine<C> {
             }
         }
         Ok(DispatchEnd::Budget)
+    }
+
+    /// The message that is handed out next, unless it has expired.
+    pub fn next_ready(&self) -> Option<EntryId> {
+        self.table.id_at(self.ready.head()?.place)
     }
 
     /// Takes a step off the budget; answers why there was none.

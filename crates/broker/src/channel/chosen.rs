@@ -20,7 +20,7 @@ impl Channel {
         };
         self.holder.deliveries.lock().touch(queue.id);
         let entries: Vec<EntryId> = entries.iter().copied().map(EntryId).collect();
-        let held = queue.hold_chosen(&self.holder, &entries);
+        let held = queue.hold_chosen(&self.node, &self.holder, &entries);
         held.into_iter().map(|id| id.0).collect()
     }
 

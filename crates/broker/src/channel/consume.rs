@@ -257,7 +257,7 @@ impl Channel {
         }
         // Given back at the end, when the message counts itself or there is none.
         let _place = self.node.fetching(&self.holder, no_ack)?;
-        if self.node.is_away(&queue) || self.node.calls_roll(queue.lane) {
+        if self.node.is_away(&queue) || self.node.withholds(queue.lane) {
             let got = self.node.get_away(&queue, &self.holder, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
                 return Ok(got.map(|got| self.got_away(&queue, got, no_ack)));

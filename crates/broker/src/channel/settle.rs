@@ -8,6 +8,7 @@ use broker_core::queue::{DiscardCause, ReturnCause, Settlement};
 use smallvec::SmallVec;
 
 use super::Channel;
+use crate::groups::LOCAL_LANE;
 use crate::holder::Deliveries;
 use crate::long_work;
 use crate::observe::QueueTraffic;
@@ -134,12 +135,14 @@ impl Channel {
                 };
                 self.holder.deliveries.lock().taken.add(queue.id, acked);
             }
-            if let (Lane::Group(group), true) = (queue.lane, self.node.replication.is_some()) {
-                self.settled_in.insert(group);
-            }
+            self.has_settled_locally |=
+                queue.lane == Lane::Group(LOCAL_LANE) && self.node.replication.is_some();
             let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
             let mut after = After::default();
             let sending = self.node.keep_settled(&queue, &entries, run[0].2);
+            if let Some(sending) = &sending {
+                self.last_settles.note(sending);
+            }
             long_work::in_place(entries.len() as u64, || {
                 let is_sent =
                     queue.settle(&self.node, self.holder.id, &entries, run[0].2, &mut after);

@@ -14,11 +14,14 @@ use crate::node::Node;
 use crate::tenants::in_hand::{self, Counts};
 
 impl Queue {
-    /// Nothing leaves before it is known who holds what, and where dead letters go. Answers whether that is open.
+    /// Nothing leaves before it is known who leads, who holds what, and where dead letters go. Answers whether that is open.
     #[inline]
     pub(super) fn suspend_if_unsure(&self, node: &Node, state: &mut QueueState) -> bool {
-        let is_unsure = node.calls_roll(self.lane) || node.is_starting();
+        let is_unsure = node.withholds(self.lane) || node.is_starting();
         state.machine.suspend(is_unsure);
+        if !is_unsure && node.replicates(self.lane) {
+            state.take_over_once();
+        }
         is_unsure
     }
 

@@ -188,7 +188,11 @@ impl QueueState {
 
     /// What may have been delivered before the restart is redelivered.
     pub(super) fn return_handed_out(&mut self) {
-        let handed_out_index = self.ledger.handed_out_index();
+        self.return_up_to(self.ledger.handed_out_index());
+    }
+
+    /// Messages up to this log index are redelivered.
+    pub(super) fn return_up_to(&mut self, handed_out_index: u64) {
         if handed_out_index == 0 {
             return;
         }

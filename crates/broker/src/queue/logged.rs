@@ -98,7 +98,10 @@ impl Queue {
         if !node.leads(self.lane) {
             return;
         }
-        self.state.lock().return_handed_out();
+        match node.replicates(self.lane) {
+            true => self.state.lock().take_over(),
+            false => self.state.lock().return_handed_out(),
+        }
         // Nobody has told this node when it was used last.
         self.touch();
         self.enforce_rules(node);

@@ -39,6 +39,13 @@ impl Queue {
         });
     }
 
+    /// Whether the node has ceased to lead since a client was let through; to be asked under the lock. Such a client is
+    /// treated as if it had come just before: it holds nothing, and its consumers are attached again. Else its end would
+    /// go to the next leader only, and it would keep messages for ever once this node leads again.
+    pub(super) fn has_stepped_down(&self, node: &Node, _locked: &QueueState) -> bool {
+        !node.leads(self.lane)
+    }
+
     /// The log has brought what another node decided: tells the meters and the gate, and lets in who has
     /// room now.
     pub(crate) fn tell_kept(self: &Arc<Self>, node: &Node) {
@@ -75,6 +82,9 @@ impl Queue {
         let now = clock::now();
         let id = consumer.id;
         let mut state = self.state.lock();
+        if self.has_stepped_down(node, &state) {
+            return Ok(());
+        }
         let is_ending = state.is_ending(now);
         let QueueState {
             machine, effects, ..

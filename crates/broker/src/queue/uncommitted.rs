@@ -2,15 +2,16 @@
 //! handed out.
 //!
 //! The next leader says `redelivered` of what lies before the last mark that was committed. So a backlog is handed out
-//! only that far, and the mark is kept a little ahead of it. A message that meets a waiting consumer is not held up: its
-//! mark is there as a rule, else it leaves with it.
+//! only that far, and the mark is kept a little ahead of it. A mark also reaches to the first message behind it, however
+//! late that comes, and a little further: a message that meets a waiting consumer after a quiet time is not held up.
 
 use std::sync::Arc;
 
-use broker_core::queue::EntryId;
+use broker_core::queue::{EntryId, QueueMachine};
 
 use super::{After, Lane, Queue, QueueState};
 use crate::apply::{first_id_after, index_of};
+use crate::content::Content;
 use crate::groups::Ended;
 use crate::ledger::{MARK_AHEAD, MARK_REST};
 use crate::node::Node;
@@ -26,24 +27,54 @@ pub(super) struct Uncommitted {
     asked_index: u64,
     /// The last one that is committed.
     allowed_index: u64,
-    is_waived: bool,
+    /// How far that one reaches, once there is a message behind it.
+    reach_index: u64,
+    /// Whether what earlier leaders may have handed out is known as such.
+    has_taken_over: bool,
 }
 
 impl QueueState {
     /// The first message that waits for a mark.
-    pub(super) fn unmarked(&self) -> EntryId {
-        match self.uncommitted.as_deref() {
-            Some(Uncommitted {
-                is_waived: true, ..
-            }) => EntryId(u64::MAX),
-            own => EntryId(first_id_after(own.map_or(0, |own| own.allowed_index))),
+    pub(super) fn unmarked(&mut self) -> EntryId {
+        let Some(own) = self.uncommitted.as_deref_mut() else {
+            return EntryId(first_id_after(0));
+        };
+        // Found once: what ends here afterwards may live on for the next leader.
+        if own.reach_index <= own.allowed_index {
+            own.reach_index = reach_of(own.allowed_index, &self.machine);
         }
+        EntryId(first_id_after(own.reach_index))
     }
 
-    /// While messages arrive that have none before them.
-    pub(super) fn waive_mark(&mut self, is_waived: bool) {
-        self.uncommitted.get_or_insert_default().is_waived = is_waived;
+    /// This node leads: what an earlier leader may have handed out is redelivered.
+    pub(super) fn take_over(&mut self) {
+        self.return_up_to(reach_of(self.ledger.handed_out_index(), &self.machine));
+        self.uncommitted.get_or_insert_default().has_taken_over = true;
     }
+
+    /// The same before anything leaves: when a roll call ends, clients may be faster than its word to each queue.
+    #[inline]
+    pub(super) fn take_over_once(&mut self) {
+        if !self
+            .uncommitted
+            .as_ref()
+            .is_some_and(|own| own.has_taken_over)
+        {
+            self.take_over();
+        }
+    }
+}
+
+/// The last log index whose messages may be handed out under a committed mark. A later leader finds no less: its first
+/// message behind the mark is the same, or a later one.
+fn reach_of(mark_index: u64, machine: &QueueMachine<Content>) -> u64 {
+    if mark_index == 0 {
+        return 0;
+    }
+    let mut behind = machine.live_from(EntryId(first_id_after(mark_index)));
+    behind
+        .next()
+        .map_or(mark_index, |first| index_of(first.id) + MARK_REST)
 }
 
 impl Queue {
@@ -76,11 +107,7 @@ impl Queue {
             .status(group)
             .map_or(0, |status| first_id_after(status.last_index));
         let mut state = self.state.lock();
-        let head = state
-            .machine
-            .live_from(EntryId(0))
-            .next()
-            .map_or(EntryId(next), |entry| entry.id);
+        let head = state.machine.next_ready().unwrap_or(EntryId(next));
         self.mark_ahead(node, &mut state, head);
         head >= state.unmarked()
     }

@@ -188,7 +188,7 @@ impl Node {
         loop {
             match self.place(queue) {
                 // What somebody else has in hand must not be got.
-                Place::Here if is_get && self.calls_roll(queue.lane) => {}
+                Place::Here if is_get && self.withholds(queue.lane) => {}
                 Place::Here => return Ok(None),
                 Place::At(node) => match self.ask(node, queue.id, call.clone()).await {
                     Some(Answer::Fault(WireFault::NotHere)) | None => {}

@@ -160,6 +160,7 @@ impl Node {
             self.tend_attachments();
             self.answer_roll_calls();
             self.tend_roll_calls();
+            self.tend_withheld();
             self.tend_settled();
             self.tend_sizes();
             self.tend_figures();
@@ -285,7 +286,7 @@ impl Node {
             // These take their time, and are answered by others.
             Call::Tell(_) | Call::Purge => Answer::Fault(WireFault::NotHere),
             // Asked again soon.
-            Call::Get { .. } if self.calls_roll(queue.lane) || self.is_starting() => {
+            Call::Get { .. } if self.withholds(queue.lane) || self.is_starting() => {
                 Answer::Fault(WireFault::NotHere)
             }
             Call::Get { holder, no_ack } => self.guest_get(from, &queue, holder, no_ack),
@@ -315,6 +316,11 @@ impl Node {
         let Some(guest) = self.guest(from, holder, 0) else {
             return Answer::Fault(WireFault::NotHere);
         };
+        if queue.counts().ready > 0 && queue.wants_first_mark(self).is_some() {
+            self.groups.flush();
+            // Asked again soon.
+            return Answer::Fault(WireFault::NotHere);
+        }
         let mut after = After::default();
         queue.touch();
         let got = queue.get(self, &guest, no_ack, &mut after);

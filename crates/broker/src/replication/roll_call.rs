@@ -16,6 +16,7 @@ use cluster::{NodeId, Skill};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Replication;
 use super::wire::{Wire, WireSettlement};
 use crate::durability::stream_of;
 use crate::holder::Holder;
@@ -82,6 +83,15 @@ impl RollCall {
 #[derive(Default)]
 pub(super) struct Unanswered(Mutex<BTreeMap<u32, (NodeId, bool)>>);
 
+impl Replication {
+    /// This leader may have missed whatever it was told so far.
+    fn owe_answer(&self, group: u32, leader: NodeId) {
+        // At once: its next word may be that a mark is in the log, and the settles before that would be forgotten.
+        self.settled.begin(group);
+        self.unanswered.0.lock().insert(group, (leader, false));
+    }
+}
+
 impl Node {
     /// Whether the queue's deliveries wait for an answer of other nodes.
     pub(crate) fn calls_roll(&self, lane: Lane) -> bool {
@@ -117,14 +127,13 @@ impl Node {
             self.say(node, &Wire::RollCall { group });
         }
         // Answered by the next look at the attachments: the caller has locks.
-        replication.unanswered.0.lock().insert(group, (me, false));
+        replication.owe_answer(group, me);
     }
 
     /// The leader of a group wants to know what clients of this node have in hand.
     pub(super) fn heard_roll_call(&self, leader: NodeId, group: u32) {
         if let Some(replication) = &self.replication {
-            let mut unanswered = replication.unanswered.0.lock();
-            unanswered.insert(group, (leader, false));
+            replication.owe_answer(group, leader);
         }
         if let Some(node) = self.me.upgrade() {
             node.tend_attachments();
@@ -143,7 +152,7 @@ impl Node {
         };
         for group in (1..=self.options.groups).filter(|group| self.leader_of(*group) == Some(node))
         {
-            replication.unanswered.0.lock().insert(group, (node, false));
+            replication.owe_answer(group, node);
         }
     }
 
@@ -272,7 +281,7 @@ impl Node {
     fn hold_loose(&self, holder: &Arc<Holder>, loose: &BTreeMap<QueueId, Vec<EntryId>>) {
         for (queue, entries) in loose {
             if let Some(queue) = self.queue(*queue) {
-                queue.hold_chosen(holder, entries);
+                queue.hold_chosen(self, holder, entries);
                 self.end_if_closed(&queue, holder);
             }
         }
@@ -349,7 +358,7 @@ impl Node {
     ) {
         if let (Some(queue), Some(guest)) = (self.queue(queue), self.guest(from, holder.0, channel))
         {
-            queue.hold_chosen(&guest, entries);
+            queue.hold_chosen(self, &guest, entries);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Each settle remembers which leader heard of it; another one is told again. The leader says when all before
 //! a mark is in the log: one word for all settles of dozens of milliseconds.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use broker_core::metadata::QueueId;
@@ -27,7 +27,8 @@ const SETTLED_KEPT_MAX: usize = 1 << 20;
 /// A word of the leader may be lost with its link.
 const MARK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Nobody waits for a settle that is older: its group lacks a majority.
+/// A channel that ends waits no longer for its settles: their group lacks a majority. Counted from its end and not from
+/// the settle, so that a close which is answered soon always means that they are committed.
 const AWAITED_FOR: Duration = Duration::from_secs(3);
 
 type Entries = SmallVec<[EntryId; 2]>;
@@ -57,7 +58,6 @@ struct Run {
     how: Settlement,
     /// The leader that has heard of it.
     told: Option<NodeId>,
-    since: Instant,
 }
 
 struct Mark {
@@ -75,6 +75,16 @@ pub(crate) struct Sending {
     leader: Option<NodeId>,
 }
 
+/// The number of the last run of a channel, by group.
+#[derive(Default)]
+pub(crate) struct LastSettles(BTreeMap<u32, u64>);
+
+impl LastSettles {
+    pub(crate) fn note(&mut self, sending: &Sending) {
+        self.0.insert(sending.group, sending.number);
+    }
+}
+
 /// Settles of one queue and of one kind, for a leader that has not heard of them.
 pub(super) type SettledRun = (QueueId, Vec<EntryId>, Settlement);
 
@@ -88,13 +98,9 @@ enum Due {
 }
 
 impl OfGroup {
-    /// Whether runs before this number are on their way into the log.
-    fn awaits(&self, end: u64) -> bool {
-        self.first < end
-            && self
-                .runs
-                .front()
-                .is_some_and(|run| run.since.elapsed() < AWAITED_FOR)
+    /// Whether the run of this number is on its way into the log.
+    fn awaits(&self, number: u64) -> bool {
+        (self.first..self.first + self.runs.len() as u64).contains(&number)
     }
 
     fn drop_first(&mut self) {
@@ -115,7 +121,6 @@ impl Settled {
             entries: Entries::from_slice(entries),
             how,
             told: None,
-            since: Instant::now(),
         });
         let number = own.first + own.runs.len() as u64 - 1;
         while own.entries > SETTLED_KEPT_MAX {
@@ -258,24 +263,17 @@ impl Node {
         }
     }
 
-    /// Returns when the logs of these groups have all that clients of this node have settled so far, or take too long.
-    pub(crate) async fn log_settled(&self, groups: impl IntoIterator<Item = u32>) {
+    /// Returns when the logs have all that a channel has settled, or take too long.
+    pub(crate) async fn log_settled(&self, last: &LastSettles) {
         let Some(replication) = &self.replication else {
             return;
         };
-        let all = &replication.settled.groups;
-        let end_of = |group| {
-            Some((
-                group,
-                all.get(&group)
-                    .map(|own| own.first + own.runs.len() as u64)?,
-            ))
+        let is_awaited = |(group, number): (&u32, &u64)| {
+            let own = replication.settled.groups.get(group);
+            own.is_some_and(|own| own.awaits(*number))
         };
-        let wanted = Vec::from_iter(groups.into_iter().filter_map(end_of));
-        while wanted
-            .iter()
-            .any(|(group, end)| all.get(group).is_some_and(|own| own.awaits(*end)))
-        {
+        let end = Instant::now() + AWAITED_FOR;
+        while last.0.iter().any(is_awaited) && Instant::now() < end {
             self.tend_settled();
             tokio::time::sleep(ENDS_LOOK).await;
         }
