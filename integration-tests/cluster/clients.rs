@@ -155,6 +155,8 @@ impl Publisher {
                     let what = match method.name {
                         "basic.ack" => What::Confirmed,
                         "basic.nack" => What::Refused,
+                        // It goes on, and what it sends meanwhile must keep its order.
+                        "connection.blocked" | "connection.unblocked" => continue,
                         // A close: whatever is open has no outcome.
                         _ => return,
                     };

@@ -7,7 +7,7 @@ use crate::history::{Event, Id, What};
 
 pub(crate) fn judge(events: &[Event]) -> Vec<String> {
     // What comes again may come anywhere, and so may what was in hand when its leader died.
-    let strays: BTreeSet<Id> = events
+    let mut strays: BTreeSet<Id> = events
         .iter()
         .filter(|event| {
             matches!(
@@ -17,6 +17,7 @@ pub(crate) fn judge(events: &[Event]) -> Vec<String> {
         })
         .map(|event| event.id)
         .collect();
+    strays.extend(without_outcome(events));
     let mut last: HashMap<(u32, u32), Id> = HashMap::new();
     let mut wrong = Vec::new();
     for event in events {
@@ -31,6 +32,19 @@ pub(crate) fn judge(events: &[Event]) -> Vec<String> {
         }
     }
     wrong
+}
+
+/// Publishes whose connection ended first. What a node had not read of it may come behind the publisher's next one.
+fn without_outcome(events: &[Event]) -> BTreeSet<Id> {
+    let mut open = BTreeSet::new();
+    for event in events {
+        match event.what {
+            What::Published => open.insert(event.id),
+            What::Confirmed | What::Refused => open.remove(&event.id),
+            _ => continue,
+        };
+    }
+    open
 }
 
 #[test]
