@@ -76,7 +76,6 @@ fn each_node_is_cut_off_from_the_others() {
             others(node)
                 .into_iter()
                 .for_each(|other| trio.net().part(node, other));
-            sleep(FAULT);
         });
     });
 }
@@ -88,7 +87,6 @@ fn a_node_hears_nobody_and_is_heard() {
             others(node)
                 .into_iter()
                 .for_each(|other| trio.net().cut(other, node));
-            sleep(FAULT);
         });
     });
 }
@@ -100,7 +98,6 @@ fn a_node_hears_everybody_and_is_not_heard() {
             others(node)
                 .into_iter()
                 .for_each(|other| trio.net().cut(node, other));
-            sleep(FAULT);
         });
     });
 }
@@ -123,7 +120,6 @@ fn all_nodes_are_alone() {
             for node in 1..=NODES {
                 trio.net().part(node, node % NODES + 1);
             }
-            sleep(FAULT);
         });
     });
 }

@@ -74,16 +74,17 @@ impl Scene {
         self.history.fault_ends();
     }
 
-    /// As `fault`; `node` reaches no majority meanwhile.
-    pub(crate) fn fault_alone(&mut self, node: u64, happens: impl FnOnce(&mut Trio)) {
-        let begun = Instant::now() + CALM;
-        let mut ended = begun;
+    /// As `fault`: once `cut_off` has returned, `node` reaches no majority for a while.
+    pub(crate) fn fault_alone(&mut self, node: u64, cut_off: impl FnOnce(&mut Trio)) {
+        let mut alone = None;
         self.fault(|trio| {
-            happens(trio);
-            ended = Instant::now();
+            cut_off(trio);
+            let begun = Instant::now();
+            sleep(FAULT);
+            alone = Some((node, begun..Instant::now()));
             trio.net().heal();
         });
-        self.alone.push((node, begun..ended));
+        self.alone.extend(alone);
     }
 
     /// The faults are over: everything drains, all members hold the same, and nothing that was seen

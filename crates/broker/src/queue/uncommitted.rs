@@ -55,11 +55,8 @@ impl QueueState {
     /// The same before anything leaves: when a roll call ends, clients may be faster than its word to each queue.
     #[inline]
     pub(super) fn take_over_once(&mut self) {
-        if !self
-            .uncommitted
-            .as_ref()
-            .is_some_and(|own| own.has_taken_over)
-        {
+        let own = self.uncommitted.as_deref();
+        if !own.is_some_and(|own| own.has_taken_over) {
             self.take_over();
         }
     }
