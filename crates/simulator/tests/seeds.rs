@@ -8,7 +8,7 @@ use simulator::{Faults, run, run_early_death, run_hand_over, run_restless};
 /// Members that hear from a leader elect nobody else for so long, unless it lets them.
 const LEASE: Duration = Duration::from_millis(800);
 
-fn play(seeds: std::ops::Range<u64>, faults: Faults) {
+fn play(seeds: impl Iterator<Item = u64>, faults: Faults) {
     let (mut confirmed, mut crashes, mut cuts) = (0, 0, 0);
     for seed in seeds {
         match run(seed, faults) {
@@ -32,14 +32,23 @@ fn three_members_keep_one_history_and_lose_nothing_confirmed() {
     play(1..121, Faults::default());
 }
 
-#[test]
-fn five_members_keep_one_history_and_lose_nothing_confirmed() {
-    let faults = Faults {
+fn five_members() -> Faults {
+    Faults {
         nodes: 5,
         steps: 100,
         ..Faults::default()
-    };
-    play(1000..1060, faults);
+    }
+}
+
+#[test]
+fn five_members_keep_one_history_and_lose_nothing_confirmed() {
+    play(1000..1060, five_members());
+}
+
+/// A seed decides the faults, not the members' patience: it comes to this once in some dozens of runs.
+#[test]
+fn two_members_with_new_disks_that_voted_in_vain_follow_the_leader_of_the_others() {
+    play(std::iter::repeat_n(1012, 100), five_members());
 }
 
 #[test]

@@ -67,7 +67,10 @@ impl<M: SnapshotMachine> Shared<M> {
         };
         let Some(raft) = self.raft() else { return };
         self.links.runtime().clone().spawn(async move {
-            if !self.may_follow(request.vote).await {
+            // A leader of the past is refused, and must hear that: two members that are behind would else each wait for
+            // one who is as new as the other's vote.
+            let is_outvoted = self.log.vote() > Some(request.vote);
+            if !is_outvoted && !self.may_follow(request.vote).await {
                 return;
             }
             let committed = newcomer::committed(&request);
