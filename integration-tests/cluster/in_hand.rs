@@ -1,7 +1,8 @@
 //! What a consumer has in hand when the leader of its queue dies stays its own, whatever rules the queue has.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use integration_tests::request::channel_close;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 
 use crate::trio::{Trio, others};
@@ -121,8 +122,9 @@ fn a_close_waits_for_its_acks_however_long_the_group_has_been_stalled() {
     first.ack(&held[0]);
     first.close();
     second.ack(&held[1]);
-    let asked = Instant::now();
-    second.close();
-    // A lower bound, which no slow machine breaks.
-    assert!(asked.elapsed() > Duration::from_secs(1));
+    let closed =
+        second
+            .connection()
+            .try_call(second.number(), &channel_close(), Duration::from_secs(1));
+    assert!(closed.is_none(), "no majority knows of its ack");
 }

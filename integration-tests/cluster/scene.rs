@@ -120,9 +120,10 @@ impl Scene {
         }
         assert!(
             wrong.is_empty(),
-            "{} rules are broken, among them:\n{}\n{}",
+            "{} rules are broken, among them:\n{}\n{}{}",
             wrong.len(),
             wrong[..wrong.len().min(TOLD_MAX)].join("\n"),
+            trio.queues_now(),
             trio.last_words()
         );
         for node in 1..=NODES {

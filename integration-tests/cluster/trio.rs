@@ -335,6 +335,15 @@ impl Trio {
         });
     }
 
+    /// Where the messages of all queues are, for a failure: it tells those that are lost from those that are stuck.
+    pub(crate) fn queues_now(&self) -> String {
+        let columns = "name,leader,messages_ready,messages_unacknowledged,consumers";
+        let path = format!("/api/queues?columns={columns}");
+        let queues = self.http(1).ok("GET", &path, None);
+        let queues = queues.as_array().into_iter().flatten();
+        queues.map(|queue| format!("{queue}\n")).collect()
+    }
+
     /// The nodes' last words, for a failure.
     pub(crate) fn last_words(&self) -> String {
         let words = (1..).zip(&self.nodes);
