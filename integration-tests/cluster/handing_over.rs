@@ -2,6 +2,7 @@
 //! have settled stays settled. So every message comes once.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{JoinHandle, spawn};
@@ -22,6 +23,8 @@ const KEPT: usize = 7;
 const PATIENCE: Duration = Duration::from_millis(20);
 /// What waits when the leader is asked to go: more than is consumed until it is gone.
 const BACKLOG: usize = 20_000;
+/// So many clients, that some are sure to ask at the very moment of a change.
+const COMING_AND_GOING: usize = 12;
 
 /// How often each message came, and to whom.
 type Came = Arc<Mutex<HashMap<String, Vec<String>>>>;
@@ -75,6 +78,46 @@ fn nor_does_one_that_needs_no_ack() {
     change_leaders(false);
 }
 
+/// Consumers begin and are cancelled as fast as they can. None may be left while their channel is open: its end would tidy up.
+fn come_and_go(address: SocketAddr, go_on: &AtomicBool) {
+    let channel = Connection::open(address).channel(1);
+    while go_on.load(Ordering::Acquire) {
+        let tag = channel.consume(&ConsumerSpec::of(QUEUE));
+        channel.cancel(&tag);
+    }
+    channel.expect_consumers(QUEUE, 0);
+}
+
+#[test]
+fn consumers_that_come_and_go_meanwhile_leave_nothing_behind() {
+    let trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum(QUEUE));
+    // Each change is judged by itself: the next one would tidy up, too.
+    for _ in 0..(4 * NODES).max(turns()) {
+        let go_on = Arc::new(AtomicBool::new(true));
+        let nodes = (1..=NODES).cycle().take(COMING_AND_GOING);
+        let clients: Vec<_> = nodes
+            .map(|node| (trio.node(node).address(), go_on.clone()))
+            .map(|(address, go_on)| spawn(move || come_and_go(address, &go_on)))
+            .collect();
+        let next = ask_leader_to_go(&trio);
+        expect_soon("the leader", &next, || trio.leader(QUEUE, 1));
+        go_on.store(false, Ordering::Release);
+        for client in clients {
+            client.join().expect("No client panics.");
+        }
+    }
+}
+
+/// Answers who is to lead next.
+fn ask_leader_to_go(trio: &Trio) -> u64 {
+    let next = trio.leader(QUEUE, 1) % NODES + 1;
+    let path = format!("/api/queues/quorum/%2F/{QUEUE}/leader");
+    trio.http(1)
+        .ok("POST", &path, Some(&json!({"node": name_of(next)})));
+    next
+}
+
 #[track_caller]
 fn change_leaders(acks: bool) {
     let trio = Trio::start();
@@ -85,16 +128,13 @@ fn change_leaders(acks: bool) {
     let consumers: Vec<_> = (1..=NODES)
         .map(|node| consume(&trio, (node, acks), &go_on, &came))
         .collect();
-    let http = trio.http(1);
     let mut published = 0;
     for turn in 0..(2 * NODES).max(turns()) {
         for _ in 0..BACKLOG {
             publisher.publish(&Publication::to_queue(QUEUE, format!("{published}")));
             published += 1;
         }
-        let next = trio.leader(QUEUE, 1) % NODES + 1;
-        let path = format!("/api/queues/quorum/%2F/{QUEUE}/leader");
-        http.ok("POST", &path, Some(&json!({"node": name_of(next)})));
+        let next = ask_leader_to_go(&trio);
         let refused = publisher.outcomes().iter().filter(|(_, ok)| !ok).count();
         assert_eq!(
             refused,

@@ -210,16 +210,8 @@ impl Node {
             held: held.into_iter().map(|entry| entry.0).collect(),
         };
         let call = Call::AttachAs(attach, consumer.tag.to_string());
-        let place = self.place(queue);
-        match (self.ask_place(queue, call).await?, place) {
-            (Some(_), Place::At(node)) => Ok(Some(node)),
-            // Who answered is found out by the next look at the attachments.
-            (Some(_), _) => Ok(match self.place(queue) {
-                Place::At(node) => Some(node),
-                _ => None,
-            }),
-            (None, _) => Ok(None),
-        }
+        let answered = self.ask_place(queue, call).await?;
+        Ok(answered.map(|(node, _)| node))
     }
 
     /// Whether the consumer is one of this node's, wherever its queue is led.

@@ -175,13 +175,13 @@ impl Node {
         self.replies.deliver_here(self, &message.published());
     }
 
-    /// Asks whoever decides in the queue, and looks for it as long as nobody does. `None` when it
-    /// is this node.
+    /// Asks whoever decides in the queue, and looks for it as long as nobody does. Answers who it was in the
+    /// end, and what it said; `None` when it is this node.
     pub(super) async fn ask_place(
         &self,
         queue: &Queue,
         call: Call,
-    ) -> Result<Option<Answer>, CallError> {
+    ) -> Result<Option<(NodeId, Answer)>, CallError> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
         let is_get = matches!(call, Call::Get { .. });
         let mut pause = SEARCH_AFTER_MIN;
@@ -193,7 +193,7 @@ impl Node {
                 Place::At(node) => match self.ask(node, queue.id, call.clone()).await {
                     Some(Answer::Fault(WireFault::NotHere)) | None => {}
                     Some(Answer::Fault(fault)) => return Err(CallError::Fault(fault.fault())),
-                    Some(answer) => return Ok(Some(answer)),
+                    Some(answer) => return Ok(Some((node, answer))),
                 },
                 Place::Nowhere => {}
             }
@@ -223,7 +223,7 @@ impl Node {
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
         loop {
             match self.ask_place(queue, Call::Purge).await {
-                Ok(Some(Answer::Purged { messages })) => return Ok(messages),
+                Ok(Some((_, Answer::Purged { messages }))) => return Ok(messages),
                 Ok(Some(_)) | Err(CallError::Fault(_)) => return Ok(0),
                 Err(CallError::Refused(refusal)) => return Err(refusal),
                 Ok(None) => {}
@@ -262,7 +262,7 @@ impl Node {
     ) -> Result<Option<Option<RemoteGot>>, CallError> {
         let holder = holder.id.0;
         let answer = self.ask_place(queue, Call::Get { holder, no_ack }).await?;
-        Ok(match answer {
+        Ok(match answer.map(|(_, answer)| answer) {
             None => None,
             Some(Answer::Got {
                 entry,

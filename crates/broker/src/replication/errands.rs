@@ -33,7 +33,7 @@ impl Node {
     async fn counts(&self, queue: &Queue, call: Call) -> Result<Option<Counts>, Refusal> {
         match self.ask_place(queue, call.clone()).await {
             Ok(None) => Ok(count(queue, &call)),
-            Ok(Some(Answer::Counts { ready, consumers })) => Ok(Some((ready, consumers))),
+            Ok(Some((_, Answer::Counts { ready, consumers }))) => Ok(Some((ready, consumers))),
             Ok(Some(_)) | Err(CallError::Fault(_)) => Ok(None),
             Err(CallError::Refused(refusal)) => Err(refusal),
         }
