@@ -2,9 +2,9 @@
 //!
 //! Quorum queues: returned messages in order of return, then levels from the highest, each first
 //! in, first out. Classic queues: levels, a requeued message at its old place. Knows places,
-//! not messages: the table says whether a place still belongs in a line.
+//! not messages: the table says whether a place still belongs in the line of its level.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::handle::Handle;
 use super::message::State;
@@ -30,24 +30,16 @@ impl Run {
 
 /// Places in order, as runs: a deep queue that nobody consumes is one. Messages that leave out of turn
 /// stay as stale places until they reach the front or outnumber the others.
-#[derive(Debug)]
+///
+/// Which those are, its owner knows: `is_stale` is asked from the front, and a place of which it says so is taken out.
+#[derive(Debug, Default)]
 struct Line {
     runs: VecDeque<Run>,
     places: u64,
     stale: u64,
-    state: State,
 }
 
 impl Line {
-    fn new(state: State) -> Self {
-        Self {
-            runs: VecDeque::new(),
-            places: 0,
-            stale: 0,
-            state,
-        }
-    }
-
     fn len(&self) -> u64 {
         self.places - self.stale
     }
@@ -87,50 +79,37 @@ impl Line {
         }
     }
 
-    fn belongs<C: Handle>(&self, table: &Table<C>, place: Place) -> bool {
-        table
-            .get(place)
-            .is_some_and(|message| message.state == self.state)
-    }
-
     /// Notes that a message of this line has left out of turn.
-    fn leave<C: Handle>(&mut self, table: &Table<C>) {
+    fn leave(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
         self.stale += 1;
-        self.trim(table);
+        self.trim(&mut is_stale);
         if self.stale > KEPT_STALE && self.stale * 2 > self.places {
-            self.drop_stale(table);
+            self.drop_stale(is_stale);
         }
     }
 
-    fn drop_stale<C: Handle>(&mut self, table: &Table<C>) {
+    fn drop_stale(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
         (self.places, self.stale) = (0, 0);
         for run in std::mem::take(&mut self.runs) {
-            for place in run.places() {
-                if self.belongs(table, place) {
-                    self.push(place);
-                }
+            for place in run.places().filter(|place| !is_stale(*place)) {
+                self.push(place);
             }
         }
     }
 
     /// Makes the front a live place.
-    fn trim<C: Handle>(&mut self, table: &Table<C>) {
-        while self.stale > 0 {
-            match self.front() {
-                Some(front) if !self.belongs(table, front) => {
-                    self.pop_front();
-                    self.stale -= 1;
-                }
-                _ => return,
-            }
+    fn trim(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
+        while self.stale > 0 && self.front().is_some_and(&mut is_stale) {
+            self.pop_front();
+            self.stale -= 1;
         }
     }
 
     #[inline]
-    fn pop<C: Handle>(&mut self, table: &Table<C>) {
+    fn pop(&mut self, is_stale: impl FnMut(Place) -> bool) {
         self.pop_front();
         if self.stale > 0 {
-            self.trim(table);
+            self.trim(is_stale);
         }
     }
 
@@ -143,6 +122,53 @@ impl Line {
 
     fn memory_bytes(&self) -> usize {
         self.runs.capacity() * size_of::<Run>()
+    }
+}
+
+/// For the line of a level, into which no message comes twice.
+fn waits_no_more<C: Handle>(table: &Table<C>) -> impl Fn(Place) -> bool {
+    |place| {
+        let message = table.get(place);
+        message.is_none_or(|message| message.state != State::Ready)
+    }
+}
+
+/// Returned messages. One may leave out of turn and be returned again while its old place is still in the line; the
+/// table cannot tell those two apart.
+#[derive(Debug, Default)]
+struct Returns {
+    line: Line,
+    stale: StalePlaces,
+}
+
+/// How often each place is stale: so many of its first times in the line are. Bounded by the line.
+#[derive(Debug, Default)]
+struct StalePlaces(BTreeMap<Place, u32>);
+
+impl StalePlaces {
+    fn take(&mut self, place: Place) -> bool {
+        match self.0.get_mut(&place) {
+            None => return false,
+            Some(1) => drop(self.0.remove(&place)),
+            Some(times) => *times -= 1,
+        }
+        true
+    }
+}
+
+impl Returns {
+    fn pop(&mut self) {
+        self.line.pop(|place| self.stale.take(place));
+    }
+
+    fn leave(&mut self, place: Place) {
+        *self.stale.0.entry(place).or_default() += 1;
+        self.line.leave(|place| self.stale.take(place));
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let stale = self.stale.0.len() * 2 * size_of::<(Place, u32)>();
+        size_of::<Self>() + self.line.memory_bytes() + stale
     }
 }
 
@@ -172,7 +198,7 @@ pub(super) struct Head {
 #[derive(Debug)]
 pub(super) struct Ready {
     /// Made when the first message comes back.
-    returned: Option<Box<Line>>,
+    returned: Option<Box<Returns>>,
     /// From the highest; at most 256, made when first used.
     levels: Vec<Level>,
 }
@@ -206,7 +232,7 @@ impl Ready {
         {
             let level = Level {
                 priority,
-                line: Line::new(State::Ready),
+                line: Line::default(),
                 requeued: BTreeSet::new(),
             };
             self.levels.insert(at, level);
@@ -232,17 +258,13 @@ impl Ready {
 
     /// A message that goes in front of all levels, behind those that were returned before.
     pub(super) fn give_back(&mut self, place: Place) {
-        let returned = self.returned.get_or_insert_with(|| {
-            let line = Line::new(State::Returned);
-            Box::new(line)
-        });
-        returned.push(place);
+        self.returned.get_or_insert_default().line.push(place);
     }
 
     #[inline]
     fn returned_head(&self) -> Option<Head> {
         Some(Head {
-            place: self.returned.as_ref()?.front()?,
+            place: self.returned.as_ref()?.line.front()?,
             source: Source::Returned,
         })
     }
@@ -273,13 +295,13 @@ impl Ready {
         match head.source {
             Source::Returned => {
                 if let Some(returned) = &mut self.returned {
-                    returned.pop(table);
+                    returned.pop();
                 }
             }
             Source::Requeued(at) => {
                 self.levels[at].requeued.pop_first();
             }
-            Source::Line(at) => self.levels[at].line.pop(table),
+            Source::Line(at) => self.levels[at].line.pop(waits_no_more(table)),
         }
     }
 
@@ -293,10 +315,10 @@ impl Ready {
         table: &Table<C>,
     ) {
         match state {
-            State::Ready => self.level(priority).line.leave(table),
+            State::Ready => self.level(priority).line.leave(waits_no_more(table)),
             State::Returned => {
                 if let Some(returned) = &mut self.returned {
-                    returned.leave(table);
+                    returned.leave(place);
                 }
             }
             State::Requeued => {
@@ -307,7 +329,9 @@ impl Ready {
     }
 
     pub(super) fn returned(&self) -> u64 {
-        self.returned.as_ref().map_or(0, |returned| returned.len())
+        self.returned
+            .as_ref()
+            .map_or(0, |returned| returned.line.len())
     }
 
     /// Ready messages of each level that has any, from the highest; returned ones are apart.
@@ -327,7 +351,7 @@ impl Ready {
             level.line.memory_bytes() + requeued + size_of::<Level>()
         });
         let returned = self.returned.as_ref();
-        lines.sum::<usize>() + returned.map_or(0, |line| size_of::<Line>() + line.memory_bytes())
+        lines.sum::<usize>() + returned.map_or(0, |returned| returned.memory_bytes())
     }
 }
 

@@ -86,7 +86,7 @@ impl<C: Handle> QueueMachine<C> {
             return false;
         };
         // A log may tell of several returns: hand-outs in between are not in it. The message keeps
-        // its place among the returned ones, for a line must not hold a place twice.
+        // its place among the returned ones.
         if until.is_none()
             && let Some(message) = self.table.get_mut(place)
             && message.state == State::Returned

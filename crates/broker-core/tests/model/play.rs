@@ -513,8 +513,8 @@ impl Play {
     }
 
     fn hold_again(&mut self, holder: HolderId, which: &[Index]) {
-        // Without a message that was returned: it would keep two places in the line of returns.
-        let ids = self.pick_entries(which, |place| place == Where::Ready);
+        let is_ready = |place| matches!(place, Where::Ready | Where::Returned(_));
+        let ids = self.pick_entries(which, is_ready);
         let held = self.queue.hold_again(self.naive.now, holder, None, &ids);
         assert_eq!(held as usize, ids.len());
         for id in ids {

@@ -36,6 +36,38 @@ fn restored_state_leads_like_the_one_it_was_made_of() {
 }
 
 #[test]
+fn a_returned_message_that_is_held_again_and_comes_back_waits_once_at_its_new_place() {
+    check(
+        "
+        queue quorum
+        restore a b c d
+        returned a 1 1
+        returned b 1 1
+        returned c 1 1
+        hold-again h1 b
+        nack b => b^
+        consumer c1 prefetch=9 => c1:a*(1,1) c1:c*(1,1) c1:b*(2,2) c1:d
+        ",
+    );
+}
+
+#[test]
+fn nor_does_its_old_place_stop_the_queue_when_it_has_ended() {
+    check(
+        "
+        queue quorum
+        restore a b c
+        returned a 1 1
+        returned b 1 1
+        hold-again h1 b
+        nack b => b^
+        forget a b
+        consumer c1 prefetch=9 => c1:c
+        ",
+    );
+}
+
+#[test]
 fn what_was_settled_under_an_earlier_leader_ends_whoever_has_it_now() {
     check(
         "
