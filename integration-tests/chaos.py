@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Faults and operations at random, on a cluster with small journals, under `sluicemq-perf soak`.
 
-Fails when the soak's oracle does, when an operation is not done, or when members differ in the end. Knows processes and
-the HTTP API; what needs a network of its own is in cluster/faults.rs.
+Fails when the soak's oracle does, when an operation is not done, when a node panics, or when members differ in the end.
+Knows processes and the HTTP API; what needs a network of its own is in cluster/faults.rs.
 """
 
 import argparse
@@ -118,8 +118,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, program, nodes, dice):
-        self.program, self.nodes, self.dice = program, nodes, dice
+    def __init__(self, program, nodes, dice, only):
+        self.program, self.nodes, self.dice, self.only = program, nodes, dice, only
 
     def start(self, nodes):
         for node in nodes:
@@ -147,6 +147,13 @@ class Cluster:
         node.process.send_signal(signal.SIGSTOP)
         time.sleep(self.dice.uniform(0.5, 5))
         node.process.send_signal(signal.SIGCONT)
+
+    def slow_disk(self, node):
+        inject = f"inject=fdatasync,fsync:delay_exit={self.dice.randrange(100, 600)}ms"
+        words = ["strace", "-f", "-qqq", "-o/dev/null", "-etrace=fdatasync,fsync", "-e", inject, f"-p{node.process.pid}"]
+        with subprocess.Popen(words) as strace:
+            time.sleep(self.dice.uniform(1, 5))
+            strace.terminate()
 
     def lose_disk(self, node):
         node.stop(signal.SIGKILL)
@@ -184,31 +191,53 @@ class Cluster:
             "kill all": lambda: self.restart(self.nodes),
             "stop": lambda: self.restart([node], signal.SIGTERM),
             "pause": lambda: self.pause(node),
+            "slow disk": lambda: self.slow_disk(node),
             "lose disk": lambda: self.lose_disk(node),
             "shrink and grow": lambda: self.shrink_and_grow(node, other),
             "rebalance": lambda: node.ask("POST", "rebalance/queues"),
         }
-        name = self.dice.choice(list(faults))
+        name = self.dice.choice(self.only or list(faults))
         print(f"{time.strftime('%X')} {name}: node {node.number}", flush=True)
         faults[name]()
 
 
-def play(cluster, perf, seconds):
-    cluster.start(cluster.nodes)
+@contextlib.contextmanager
+def soak(cluster, perf, queues, *options):
+    """Yields once it has its queues; has to end well behind the block."""
     uris = [f"--uri=amqp://{node.listeners['amqp']}" for node in cluster.nodes]
-    soak = subprocess.Popen([perf, "soak", f"--time={seconds}", "--queues=4", "--rate=2000", "--keep", *uris])
+    process = subprocess.Popen([perf, "soak", f"--queues={queues}", "--keep", *options, *uris])
     try:
-        wait_until("the soak has its queues", lambda: len(cluster.groups()) == 4)
+        wait_until("the soak has its queues", lambda: len(cluster.groups()) == queues)
+        yield process
+        if process.wait():
+            columns = "name,leader,messages_ready,messages_unacknowledged,consumers"
+            left = cluster.nodes[0].ask("GET", f"queues?columns={columns}")
+            raise SystemExit("\n".join(["the soak has failed and left:", *map(str, left)]))
+    finally:
+        process.kill()
+    wait_until("all members are equal", cluster.are_members_equal)
+
+
+def play(cluster, perf, seconds):
+    with soak(cluster, perf, 4, f"--time={seconds}", "--rate=2000"):
         end = time.monotonic() + seconds - CALM_S
         cluster.upgrade()
         while time.monotonic() < end:
             time.sleep(cluster.dice.uniform(0.5, 3))
             cluster.suffer()
-        if soak.wait():
-            raise SystemExit("the soak has failed")
-    finally:
-        soak.kill()
-    wait_until("all members are equal", cluster.are_members_equal)
+
+
+def play_one_by_one(cluster, perf, seconds):
+    """A queue that one change of its leader has stopped is set going by the next, so a long soak sees the last fault only."""
+    end, first = time.monotonic() + seconds, cluster.nodes[0]
+    while time.monotonic() < end:
+        with soak(cluster, perf, 8, "--time=86400", "--rate=50", "--producers=12", "--consumers=18", "--idle=15") as process:
+            time.sleep(cluster.dice.uniform(0.5, 1.5))
+            cluster.suffer()
+            time.sleep(cluster.dice.uniform(0.5, 1.5))
+            process.terminate()
+        for queue in first.ask("GET", "queues"):
+            first.ask("DELETE", f"queues/%2F/{queue['name']}")
 
 
 def main():
@@ -220,6 +249,8 @@ def main():
     parser.add_argument("--delay", type=int, default=0, metavar="MS", help="between nodes, each way")
     parser.add_argument("--journal", type=int, default=4, metavar="MIB", help="the cap of each node's, 4 at least")
     parser.add_argument("--upgrade-from", type=Path, metavar="PROGRAM", help="a sluicemq of the release before, to begin with")
+    parser.add_argument("--one-by-one", action="store_true", help="a short soak for each fault")
+    parser.add_argument("--fault", action="append", metavar="NAME", help="only this one, as it is printed; may be repeated")
     options = parser.parse_args()
     program = options.programs / "sluicemq"
     folder, addresses = Path(tempfile.mkdtemp()), free_addresses()
@@ -227,12 +258,15 @@ def main():
     first_program = options.upgrade_from or program
     nodes = [Node(number, first_program, options, folder, addresses) for number in range(1, options.nodes + 1)]
     try:
-        cluster = Cluster(program, nodes, random.Random(options.seed))
-        play(cluster, options.programs / "sluicemq-perf", options.time)
+        cluster = Cluster(program, nodes, random.Random(options.seed), options.fault)
+        cluster.start(nodes)
+        (play_one_by_one if options.one_by_one else play)(cluster, options.programs / "sluicemq-perf", options.time)
     finally:
         for process in filter(None, (node.process for node in nodes)):
             process.kill()
             process.wait()
+    if any("a task broke off" in log.read_text() for log in folder.glob("*.log")):
+        raise SystemExit("a node has panicked")
     shutil.rmtree(folder)
     print("all members are equal")
 
