@@ -316,8 +316,10 @@ impl Node {
         let Some(guest) = self.guest(from, holder, 0) else {
             return Answer::Fault(WireFault::NotHere);
         };
-        if queue.counts().ready > 0 && queue.wants_first_mark(self).is_some() {
-            self.groups.flush();
+        if queue.counts().ready > 0
+            && let Some(group) = queue.wants_first_mark(self)
+        {
+            self.groups.hurry(group);
             // Asked again soon.
             return Answer::Fault(WireFault::NotHere);
         }
@@ -363,8 +365,8 @@ impl Node {
         let Some(guest) = self.guest(from, *holder, *channel) else {
             return Answer::Fault(WireFault::NotHere);
         };
-        if queue.wants_first_mark(self).is_some() {
-            self.groups.flush();
+        if let Some(group) = queue.wants_first_mark(self) {
+            self.groups.hurry(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
         let consumer = Consumer {

@@ -168,6 +168,7 @@ impl Node {
                 continue;
             }
             if !begun {
+                // Once more: a settle that was being sent when the answer became owed has counted as told since.
                 replication.settled.begin(group);
                 // They are among the settled.
                 replication.unsent.forget(|settle| {
