@@ -128,6 +128,7 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (pick(), any::<bool>()).prop_map(|(which, stored)| Op::DeadLetterDone { which, stored }),
         1 => picks().prop_map(Op::Forget),
         1 => (0u64..4, picks()).prop_map(|(holder, which)| Op::HoldAgain { holder, which }),
+        1 => (picks(), prop::option::of(1u64..40)).prop_map(|(which, delay_ms)| Op::LoggedReturn { which, delay_ms }),
         1 => (pick(), prop::bool::ANY).prop_map(|(which, extend)| Op::Touch { which, extend }),
     ]
 }

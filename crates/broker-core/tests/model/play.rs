@@ -67,6 +67,10 @@ pub(crate) enum Op {
         holder: u64,
         which: Vec<Index>,
     },
+    LoggedReturn {
+        which: Vec<Index>,
+        delay_ms: Option<u64>,
+    },
     Touch {
         which: Index,
         extend: bool,
@@ -176,6 +180,7 @@ impl Play {
             Op::DeadLetterDone { which, stored } => self.dead_letter_done(which, stored),
             Op::Forget(which) => self.forget(&which),
             Op::HoldAgain { holder, which } => self.hold_again(HolderId(holder), &which),
+            Op::LoggedReturn { which, delay_ms } => self.logged_return(&which, delay_ms),
             Op::Touch { which, extend } => self.touch(which, extend),
         }
     }
@@ -526,6 +531,20 @@ impl Play {
                 consumer,
                 since,
             };
+        }
+    }
+
+    /// As a follower hears of it, which knows of no hand-outs.
+    fn logged_return(&mut self, which: &[Index], delay_ms: Option<u64>) {
+        let until = delay_ms.map(|delay_ms| self.naive.now + Millis(delay_ms));
+        let waits = |place| !matches!(place, Where::Held { .. } | Where::Dead);
+        for id in self.pick_entries(which, waits) {
+            let item = &self.naive.items[&id];
+            let (delivered, acquired) = (item.delivery_count, item.acquired_count);
+            assert!(self.queue.returned(id, delivered, acquired, until));
+            if until.is_some() || !matches!(item.place, Where::Returned(_)) {
+                self.naive.come_back(id, until);
+            }
         }
     }
 
