@@ -127,4 +127,5 @@ fn a_close_waits_for_its_acks_however_long_the_group_has_been_stalled() {
             .connection()
             .try_call(second.number(), &channel_close(), Duration::from_secs(1));
     assert!(closed.is_none(), "no majority knows of its ack");
+    second.wait_for(&["channel.close-ok"]);
 }
