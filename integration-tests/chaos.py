@@ -252,6 +252,8 @@ def main():
     parser.add_argument("--one-by-one", action="store_true", help="a short soak for each fault")
     parser.add_argument("--fault", action="append", metavar="NAME", help="only this one, as it is printed; may be repeated")
     options = parser.parse_args()
+    if options.one_by_one and options.upgrade_from:
+        parser.error("an upgrade takes the one long soak: give --upgrade-from or --one-by-one")
     program = options.programs / "sluicemq"
     folder, addresses = Path(tempfile.mkdtemp()), free_addresses()
     print(f"--seed {options.seed}; after a failure data and logs stay in {folder}", flush=True)

@@ -5,8 +5,7 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::members::name_of;
-use crate::trio::{NODES, Trio};
+use crate::trio::{NODES, Trio, name_of};
 
 #[test]
 fn a_direct_reply_finds_its_requester_on_any_node() {
@@ -42,9 +41,7 @@ fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
     publisher.put("sac", "1");
     let first = consumers[0].expect_delivery();
     let next = trio.leader("sac", 1) % NODES + 1;
-    let path = "/api/queues/quorum/%2F/sac/leader";
-    trio.http(1)
-        .ok("POST", path, Some(&json!({"node": name_of(next)})));
+    trio.move_leader("sac", next, 1);
     publisher.put("sac", "2");
     assert_eq!(consumers[0].expect_delivery().text(), "2");
     consumers[0].ack(&first);

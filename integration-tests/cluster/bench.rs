@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use integration_tests::request::queue_declare;
 use integration_tests::{Channel, ConsumerSpec, Properties, Publication, QueueSpec};
-use serde_json::json;
 
 use crate::trio::{NODES, Trio};
 
@@ -96,15 +95,8 @@ fn idle(trio: &Trio) {
 
 /// One node leads everything and dies: how long until a message that is published afterwards comes.
 fn fail_over(trio: &mut Trio) {
-    let http = trio.http(2);
-    let leader = http.ok("GET", "/api/nodes", None);
-    let first = leader[0]["name"]
-        .as_str()
-        .expect("A node has a name.")
-        .to_owned();
     for queue in 0..GROUPS {
-        let path = format!("/api/queues/quorum/%2F/{}/leader", name(queue));
-        http.ok("POST", &path, Some(&json!({"node": first})));
+        trio.move_leader(&name(queue), 1, 2);
     }
     let consumer = trio.channel(2);
     for queue in 0..GROUPS {

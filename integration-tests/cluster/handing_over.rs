@@ -9,9 +9,7 @@ use std::thread::{JoinHandle, spawn};
 use std::time::Duration;
 
 use integration_tests::{Connection, ConsumerSpec, Publication, QueueSpec, expect_soon};
-use serde_json::json;
 
-use crate::members::name_of;
 use crate::scene::turns;
 use crate::trio::{NODES, Trio};
 
@@ -112,9 +110,7 @@ fn consumers_that_come_and_go_meanwhile_leave_nothing_behind() {
 /// Answers who is to lead next.
 fn ask_leader_to_go(trio: &Trio) -> u64 {
     let next = trio.leader(QUEUE, 1) % NODES + 1;
-    let path = format!("/api/queues/quorum/%2F/{QUEUE}/leader");
-    trio.http(1)
-        .ok("POST", &path, Some(&json!({"node": name_of(next)})));
+    trio.move_leader(QUEUE, next, 1);
     next
 }
 

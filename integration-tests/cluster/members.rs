@@ -6,15 +6,11 @@ use integration_tests::http::Http;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 use serde_json::json;
 
-use crate::trio::{NODES, Trio};
+use crate::trio::{NODES, Trio, name_of};
 use crate::{consume_all, declare_all, expect_all, publish_all, queues};
 
 fn status_path(queue: &str) -> String {
     format!("/api/queues/quorum/%2F/{queue}/status")
-}
-
-pub(crate) fn name_of(node: u64) -> String {
-    format!("rabbit-{node}@127.0.0.1")
 }
 
 pub(crate) fn members(http: &Http, queue: &str) -> BTreeSet<String> {
@@ -64,11 +60,9 @@ fn leadership_goes_where_it_is_asked_to_and_nothing_is_refused_meanwhile() {
     let (publisher, consumer) = (trio.channel(2), trio.channel(3));
     publisher.confirm_select();
     consume_all(&consumer);
-    let http = trio.http(1);
     let mut wanted = BTreeSet::new();
     for node in 1..=NODES {
-        let path = "/api/queues/quorum/%2F/cluster.0/leader";
-        http.ok("POST", path, Some(&json!({"node": name_of(node)})));
+        trio.move_leader("cluster.0", node, 1);
         let confirmed = publish_all(&publisher, &format!("led by {node}: "), 80);
         assert_eq!(confirmed.len(), 80, "all are confirmed under node {node}");
         wanted.extend(confirmed);

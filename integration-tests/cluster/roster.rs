@@ -6,7 +6,7 @@ use integration_tests::request::queue_declare;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
-use crate::trio::{NODES, Trio, others};
+use crate::trio::{NODES, Trio, name_of, others};
 use crate::{consume_all, declare_all, expect_all, publish_all, queues};
 
 /// Which nodes the cluster has, as this node knows it.
@@ -245,11 +245,7 @@ fn a_new_member_gets_its_vote_although_it_missed_the_removal_of_one_that_is_gone
     let http = trio.http(1);
     let ask = |method, what: &str, node| {
         let path = format!("/api/queues/quorum/%2F/q/{what}");
-        http.ok(
-            method,
-            &path,
-            Some(&json!({"node": crate::members::name_of(node)})),
-        );
+        http.ok(method, &path, Some(&json!({"node": name_of(node)})));
     };
     ask("POST", "leader", 2);
     trio.start_one_more(&[1], &[]);
@@ -341,7 +337,7 @@ fn a_new_member_that_does_not_catch_up_holds_up_nobody() {
     let [new, _] = others(leader);
     let (http, publisher) = (trio.http(leader), trio.channel(leader));
     trio.node(new).pause();
-    let member = json!({"node": crate::members::name_of(new)});
+    let member = json!({"node": name_of(new)});
     std::thread::spawn(move || {
         http.send(
             "POST",

@@ -6,7 +6,6 @@ use integration_tests::wire::Method;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 use serde_json::json;
 
-use crate::members::name_of;
 use crate::trio::{Trio, others};
 
 /// A channel on the leader of a new queue, and one on a follower.
@@ -77,9 +76,7 @@ fn an_ack_in_an_open_transaction_outlives_the_leader() {
     following.call(&Method::new("tx.select", vec![]));
     following.ack(&following.get_soon("q"));
     following.sync();
-    let next = json!({"node": name_of(others(trio.leader("q", 1))[1])});
-    trio.http(1)
-        .ok("POST", "/api/queues/quorum/%2F/q/leader", Some(&next));
+    trio.move_leader("q", others(trio.leader("q", 1))[1], 1);
     assert!(leading.get("q").is_none());
     following.call(&Method::new("tx.commit", vec![]));
     following.close();

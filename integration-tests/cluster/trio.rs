@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 
 use integration_tests::http::Http;
 use integration_tests::ports::free_addresses;
 use integration_tests::{BrokerProcess, Channel, Connection, expect_soon};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::machines::Machines;
 use crate::net::{ALL_NODES, Net};
@@ -339,9 +340,19 @@ impl Trio {
     pub(crate) fn queues_now(&self) -> String {
         let columns = "name,leader,messages_ready,messages_unacknowledged,consumers";
         let path = format!("/api/queues?columns={columns}");
-        let queues = self.http(1).ok("GET", &path, None);
+        // The failure that is being told may be that of a node: another one is asked then.
+        let ask =
+            |node| catch_unwind(AssertUnwindSafe(|| self.http(node).ok("GET", &path, None))).ok();
+        let queues = (1..=NODES).find_map(ask).unwrap_or_default();
         let queues = queues.as_array().into_iter().flatten();
         queues.map(|queue| format!("{queue}\n")).collect()
+    }
+
+    /// Asks a node that another lead the queue from now on.
+    pub(crate) fn move_leader(&self, queue: &str, to: u64, asked_at: u64) {
+        let path = format!("/api/queues/quorum/%2F/{queue}/leader");
+        let next = json!({"node": name_of(to)});
+        self.http(asked_at).ok("POST", &path, Some(&next));
     }
 
     /// The nodes' last words, for a failure.
@@ -356,6 +367,10 @@ impl Trio {
 /// The other two of three nodes.
 pub(crate) fn others(node: u64) -> [u64; 2] {
     [node % NODES + 1, (node + 1) % NODES + 1]
+}
+
+pub(crate) fn name_of(node: u64) -> String {
+    format!("rabbit-{node}@127.0.0.1")
 }
 
 /// The number in a name such as `rabbit-2@host`.
