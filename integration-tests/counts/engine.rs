@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use amqp::{Table, Value};
+use amqp::{Content, Properties, Table, Value};
 use broker::{
     Broker, BrokerOptions, Channel, Consume, DeclareQueue, Outbox, Outgoing, Publish, Session,
     SessionOptions,
@@ -48,15 +48,12 @@ pub(crate) fn cases() -> Vec<Case> {
             ROUNDS,
             TURN,
             |rounds| {
-                let mut node = Node::start();
-                node.declare_and_consume(Kind::Quorum, false);
-                node.channel.confirm_select().expect("a plain channel");
-                play(rounds, || {
-                    node.publish("", true);
-                    node.ack_all();
-                });
+                quorum(rounds, false);
             },
         ),
+        Case::across_threads("engine: quorum, the same in rows", ROUNDS, TURN, |rounds| {
+            quorum(rounds, true);
+        }),
         Case::across_threads(
             "engine: durable classic, an ack each",
             ROUNDS,
@@ -73,6 +70,17 @@ pub(crate) fn cases() -> Vec<Case> {
         ),
         Case::doubled("growth: held publishers", 400, held_publishers),
     ]
+}
+
+fn quorum(rounds: u64, in_rows: bool) {
+    let mut node = Node::start();
+    node.in_rows = in_rows;
+    node.declare_and_consume(Kind::Quorum, false);
+    node.channel.confirm_select().expect("a plain channel");
+    play(rounds, || {
+        node.publish("", true);
+        node.ack_all();
+    });
 }
 
 /// Everybody waits for one queue, and each message that is got lets in another.
@@ -158,6 +166,8 @@ impl Outbox for Sink {
 struct Node {
     sink: Arc<Sink>,
     channel: Channel,
+    /// Whether the publishes of a turn come as one row.
+    in_rows: bool,
     published: u64,
     acked: u64,
     session: Session,
@@ -180,6 +190,7 @@ impl Node {
         Self {
             sink,
             channel,
+            in_rows: false,
             published: 0,
             acked: 0,
             session,
@@ -226,9 +237,16 @@ impl Node {
     /// One turn of publishes, until all of them were delivered and confirmed.
     fn publish(&mut self, exchange: &str, confirmed: bool) {
         let _within = self.runtime.enter();
-        for _ in 0..TURN {
-            let publish = message(exchange);
-            self.channel.publish(publish).expect("nothing to refuse");
+        let publish = message(exchange);
+        let content = Content {
+            properties: Properties::trusted(publish.properties),
+            body: publish.body,
+        };
+        let row = if self.in_rows { TURN } else { 1 };
+        for _ in 0..TURN / row {
+            let mut more = (1..row).map(|_| content);
+            let taken = self.channel.publish_row(publish, || more.next());
+            taken.expect("nothing to refuse");
         }
         self.channel.end_turn();
         if exchange.is_empty() {

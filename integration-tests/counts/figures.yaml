@@ -10,20 +10,21 @@ instructions:
   'codec: decode a publish of 1 KiB': 1004.0
   'codec: decode a publish of 16 B': 1004.0
   'codec: decode an ack': 222.0
-  'codec: encode a deliver of 1 KiB': 1057.0
-  'codec: encode a deliver of 16 B': 943.0
-  'engine: durable classic, an ack each': 6132.3
-  'engine: publish to nowhere': 725.6
-  'engine: quorum, confirms, ack for 64': 5771.8
-  'engine: transient, an ack each': 4842.4
-  'engine: transient, automatic ack': 3721.2
-  'journal: append a record of 1 KiB': 3206.4
-  'journal: append a record of 64 B': 2470.6
-  'queue: a life without acks, classic': 1141.2
-  'queue: a life, classic': 1514.8
-  'queue: a life, quorum': 1528.0
-  'queue: a life, quorum, 100,000 deep': 1781.6
-  'queue: settle 1,000 at once': 462.6
+  'codec: encode a deliver of 1 KiB': 1052.0
+  'codec: encode a deliver of 16 B': 938.0
+  'engine: durable classic, an ack each': 4839.5
+  'engine: publish to nowhere': 764.8
+  'engine: quorum, confirms, ack for 64': 4445.2
+  'engine: quorum, the same in rows': 3073.1
+  'engine: transient, an ack each': 3784.3
+  'engine: transient, automatic ack': 2798.8
+  'journal: append a record of 1 KiB': 3211.0
+  'journal: append a record of 64 B': 2470.9
+  'queue: a life without acks, classic': 922.7
+  'queue: a life, classic': 1196.5
+  'queue: a life, quorum': 1209.8
+  'queue: a life, quorum, 100,000 deep': 1479.1
+  'queue: settle 1,000 at once': 274.1
   'route: direct, one of 10,000': 962.0
   'route: topic, none of 10,000': 2315.0
   'route: topic, one of 10,000': 3214.0

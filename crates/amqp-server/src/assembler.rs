@@ -5,59 +5,44 @@
 //! in several frames or reads; it owns what came so far. What a header announces is never
 //! believed before the bytes are there. Knows frames, not channels or queues.
 
-use amqp::{BASIC_CLASS_ID, BasicPublish, ContentHeader, FrameDecoder, FrameKind, Spelling};
+use amqp::{
+    BASIC_CLASS_ID, BasicPublish, ContentHeader, FrameDecoder, FrameKind, Properties, Spelling,
+};
 
 use crate::fault::ProtocolFault;
 use crate::options::MESSAGE_SIZE_CEILING;
 
-/// A message whose frames all lie in the read buffer.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct WholeContent<'a> {
-    /// Raw property block.
-    pub(crate) properties: &'a [u8],
-    pub(crate) body: &'a [u8],
-    /// Bytes of the frames taken from the buffer.
-    pub(crate) used: usize,
-}
-
-/// Looks for header and body of a message right at the beginning of `bytes`. `None` when they
-/// are not both there in one piece, or anything is wrong with them or must be changed: the frame by
-/// frame way then finds the same and deals with it.
+/// Looks for header and body of a message right at the beginning of `bytes`; also answers what is behind them. `None` when
+/// they are not both there in one piece, or anything is wrong with them or must be changed: the frame by frame way then
+/// finds the same and deals with it. Properties that were found so before are `known`, and need no second look.
 #[inline(always)]
 pub(crate) fn whole_content<'a>(
     decoder: &FrameDecoder,
     bytes: &'a [u8],
     channel: u16,
     size_max: u64,
-) -> Option<WholeContent<'a>> {
-    let (frame, used) = decoder.next(bytes).ok()??;
-    if frame.kind != FrameKind::Header || frame.channel != channel {
-        return None;
-    }
-    let header = read_header(frame.payload).ok()?;
-    if header.scan.spelling == Spelling::Rare {
-        return None;
-    }
-    let properties = header.properties.raw();
-    if header.body_size == 0 {
-        return Some(WholeContent {
-            properties,
-            body: &[],
-            used,
-        });
-    }
-    if header.body_size > size_max {
-        return None;
-    }
-    let (frame, body_used) = decoder.next(bytes.get(used..)?).ok()??;
-    let is_whole = frame.kind == FrameKind::Body
-        && frame.channel == channel
-        && frame.payload.len() as u64 == header.body_size;
-    is_whole.then_some(WholeContent {
-        properties,
-        body: frame.payload,
-        used: used + body_used,
-    })
+    known: Option<Properties<'a>>,
+) -> Option<(amqp::Content<'a>, &'a [u8])> {
+    let (header, behind) = decoder.expected(bytes, FrameKind::Header, channel)?;
+    let (body_size, properties) = match known {
+        Some(known) if let Some(size) = ContentHeader::body_size_with(header, known) => {
+            (size, known)
+        }
+        _ => plain_header(header)?,
+    };
+    let (body, behind) = match body_size {
+        0 => (&[][..], behind),
+        _ if body_size > size_max.min(MESSAGE_SIZE_CEILING) => return None,
+        _ => decoder.expected(behind, FrameKind::Body, channel)?,
+    };
+    (body.len() as u64 == body_size).then_some((amqp::Content { properties, body }, behind))
+}
+
+/// Size of the body and properties, of a header that can be taken as it is.
+#[inline(always)]
+fn plain_header(payload: &[u8]) -> Option<(u64, Properties<'_>)> {
+    let header = read_header(payload).ok()?;
+    (header.scan.spelling != Spelling::Rare).then_some((header.body_size, header.properties))
 }
 
 /// Reads a content header and checks what a publish needs of it.

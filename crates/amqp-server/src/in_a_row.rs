@@ -3,9 +3,9 @@
 //!
 //! Anything else, and anything faulty, ends the row and is left where it is. Knows frames; not channels' states.
 
-use amqp::{Frame, FrameDecoder, FrameKind, Method};
+use amqp::{Content, FrameDecoder, FrameKind, Method, Properties};
 
-use crate::assembler::{self, WholeContent};
+use crate::assembler;
 
 /// What follows a method frame.
 pub(crate) struct Row<'a> {
@@ -14,6 +14,8 @@ pub(crate) struct Row<'a> {
     bytes: &'a [u8],
     /// Bytes that belong to the row so far.
     pub(crate) taken: usize,
+    /// Of the last content.
+    properties: Option<Properties<'a>>,
 }
 
 impl<'a> Row<'a> {
@@ -23,38 +25,51 @@ impl<'a> Row<'a> {
             channel,
             bytes,
             taken: 0,
+            properties: None,
         }
     }
 
+    /// The payload of the next method, and what is behind it.
     #[inline(always)]
-    fn method(&self) -> Option<(Frame<'a>, usize)> {
-        let (frame, used) = self.decoder.next(self.bytes.get(self.taken..)?).ok()??;
-        (frame.kind == FrameKind::Method && frame.channel == self.channel).then_some((frame, used))
+    fn method(&self) -> Option<(&'a [u8], &'a [u8])> {
+        let bytes = self.bytes.get(self.taken..)?;
+        self.decoder
+            .expected(bytes, FrameKind::Method, self.channel)
     }
 
     /// The tag of one more ack, and whether it is `multiple`.
     #[inline]
     pub(crate) fn ack(&mut self) -> Option<(u64, bool)> {
-        let (frame, used) = self.method()?;
-        let ack = Method::ack(frame.payload)?;
-        self.taken += used;
+        let (payload, behind) = self.method()?;
+        let ack = Method::ack(payload)?;
+        self.taken = self.bytes.len() - behind.len();
         Some((ack.delivery_tag, ack.multiple))
     }
 
-    /// The content of the publish that began the row, then that of each one with the same `method`, as long as they
-    /// are whole.
+    /// The content of the publish that began the row, if it is whole.
     #[inline(always)]
-    pub(crate) fn content(&mut self, method: &[u8], size_max: u64) -> Option<WholeContent<'a>> {
-        let mut at = self.taken;
-        if at > 0 {
-            at += self
-                .method()
-                .filter(|(frame, _)| frame.payload == method)?
-                .1;
-        }
-        let content =
-            assembler::whole_content(&self.decoder, self.bytes.get(at..)?, self.channel, size_max)?;
-        self.taken = at + content.used;
+    pub(crate) fn first_content(&mut self, size_max: u64) -> Option<Content<'a>> {
+        self.content(self.bytes, size_max)
+    }
+
+    /// That of one more with the same `method`. Equal properties are given as the very same ones.
+    #[inline(always)]
+    pub(crate) fn next_content(&mut self, method: &[u8], size_max: u64) -> Option<Content<'a>> {
+        let (_, behind) = self.method().filter(|(payload, _)| *payload == method)?;
+        self.content(behind, size_max)
+    }
+
+    #[inline(always)]
+    fn content(&mut self, bytes: &'a [u8], size_max: u64) -> Option<Content<'a>> {
+        let (content, behind) = assembler::whole_content(
+            &self.decoder,
+            bytes,
+            self.channel,
+            size_max,
+            self.properties,
+        )?;
+        self.taken = self.bytes.len() - behind.len();
+        self.properties = Some(content.properties);
         Some(content)
     }
 }

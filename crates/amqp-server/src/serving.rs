@@ -371,25 +371,34 @@ impl Serving {
             return Ok(DONE);
         };
         let mut row = Row::new(self.decoder, frame.channel, rest);
-        while let Some(content) = row.content(frame.payload, self.message_size_max) {
-            self.publishes += 1;
-            let publish = Publish {
-                exchange: call.exchange,
-                routing_key: call.routing_key,
-                mandatory: call.mandatory,
-                immediate: call.immediate,
-                properties: content.properties,
-                body: content.body,
-            };
-            // What was taken before a refusal is read again, and passed over: its channel is closing then.
-            open.channel.publish(publish).map_err(refused_publish)?;
-            if self.session.pause().is_some() {
-                break;
-            }
-        }
-        if row.taken == 0 {
+        let (method, size_max) = (frame.payload, self.message_size_max);
+        let Some(first) = row.first_content(size_max) else {
             open.assembly = Some(Assembly::AwaitHeader(PublishCall::from(call)));
-        }
+            return Ok(DONE);
+        };
+        let publish = Publish {
+            exchange: call.exchange,
+            routing_key: call.routing_key,
+            mandatory: call.mandatory,
+            immediate: call.immediate,
+            properties: first.properties.raw(),
+            body: first.body,
+        };
+        self.publishes += 1;
+        // What was taken before a refusal is read again, and passed over: its channel is closing then.
+        let taken = open.channel.publish_row(
+            publish,
+            #[inline(always)]
+            || {
+                if self.session.pause().is_some() {
+                    return None;
+                }
+                let content = row.next_content(method, size_max)?;
+                self.publishes += 1;
+                Some(content)
+            },
+        );
+        taken.map_err(refused_publish)?;
         Ok(Accepted::Done { taken: row.taken })
     }
 

@@ -60,4 +60,14 @@ impl<'a> ContentHeader<'a> {
             scan,
         })
     }
+
+    /// The body size that a header frame's payload announces, if it is a message's with just these properties.
+    #[inline(always)]
+    #[must_use]
+    pub fn body_size_with(payload: &[u8], properties: Properties<'_>) -> Option<u64> {
+        let mut reader = Reader::new(payload);
+        let (class_id, weight, body_size) = (reader.u16()?, reader.u16()?, reader.u64()?);
+        let is_it = class_id == BASIC_CLASS_ID && weight == 0 && reader.rest() == properties.raw();
+        is_it.then_some(body_size)
+    }
 }

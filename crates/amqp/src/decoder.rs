@@ -73,6 +73,26 @@ impl FrameDecoder {
         )))
     }
 
+    /// The payload of the frame that `buffer` begins with and what is behind it, if that frame is whole, in order, and a
+    /// method or content of this kind and channel. What else it is, [`FrameDecoder::next`] says.
+    #[inline(always)]
+    #[must_use]
+    pub fn expected<'a>(
+        &self,
+        buffer: &'a [u8],
+        kind: FrameKind,
+        channel: u16,
+    ) -> Option<(&'a [u8], &'a [u8])> {
+        let (head, rest) = Head::read(buffer)?;
+        let is_it = head.type_octet == kind as u8 && head.channel == channel;
+        if !is_it || kind == FrameKind::Heartbeat || head.size > self.payload_bytes_max() {
+            return None;
+        }
+        let (payload, behind) = rest.split_at_checked(usize::try_from(head.size).ok()?)?;
+        let behind = behind.strip_prefix(&[FRAME_END])?;
+        (payload.len() >= payload_bytes_min(kind)).then_some((payload, behind))
+    }
+
     #[inline]
     fn payload_bytes(&self, head: Head) -> Result<usize, FrameFault> {
         if head.size > self.payload_bytes_max() {

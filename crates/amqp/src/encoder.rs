@@ -237,10 +237,13 @@ impl FrameEncoder {
     #[inline(always)]
     fn put_content(&self, out: &mut Vec<u8>, channel: u16, content: Content<'_>) {
         put_content_header(out, channel, content.properties, content.body.len());
-        for piece in content.body.chunks(self.body_bytes_max) {
+        let mut rest = content.body;
+        while !rest.is_empty() {
+            let (piece, behind) = rest.split_at(rest.len().min(self.body_bytes_max));
             put_frame_header(out, FrameKind::Body, channel, piece.len());
             out.extend_from_slice(piece);
             out.push(FRAME_END);
+            rest = behind;
         }
     }
 

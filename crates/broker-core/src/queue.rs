@@ -14,6 +14,7 @@ mod deadline;
 mod delayed;
 mod dispatch;
 mod effect;
+mod enqueue;
 mod entry;
 mod expiring;
 mod handle;
@@ -24,6 +25,7 @@ mod machine;
 mod message;
 mod past;
 mod ready;
+mod receivers;
 mod recovery;
 mod rotation;
 mod rules;
@@ -32,6 +34,8 @@ mod table;
 
 #[cfg(test)]
 mod memory_tests;
+#[cfg(test)]
+mod row_tests;
 #[cfg(test)]
 mod script;
 #[cfg(test)]
@@ -44,7 +48,7 @@ pub use effect::{
     CancelCause, Delivery, DiscardCause, Effect, Effects, Gone, Got, QueueFault, RefusedBecause,
     ReturnCause, Settlement, TimedOut, TimeoutAction,
 };
-pub use entry::{ConsumerId, Entry, EntryId, EntryState, EntryView, HolderId};
+pub use entry::{ConsumerId, Entry, EntryId, EntryState, EntryView, HolderId, Row};
 pub use handle::Handle;
 pub use machine::QueueMachine;
 pub use past::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, PASTS_KEPT_MAX, Past, REASON_BYTES_MAX};

@@ -96,6 +96,7 @@ impl Access {
     }
 
     /// Whether a body may be this large. To be asked after [`Access::check_publish`].
+    #[inline]
     pub(crate) fn check_size(&self, bytes: usize) -> Result<(), Refusal> {
         match &self.size_limit {
             Some((holder, limit)) if bytes as u64 > *limit => Err(Refusal::TenantLimit {
@@ -108,8 +109,11 @@ impl Access {
     }
 
     /// Charges a publish to the rates of its user and vhost.
+    #[inline]
     pub(crate) fn charge(&self, session: &SessionShared, body_bytes: usize) {
-        tenants::charge(&self.paces, session, body_bytes);
+        if !self.paces.is_empty() {
+            tenants::charge(&self.paces, session, body_bytes);
+        }
     }
 
     fn publishable(&mut self, node: &Node, exchange: &str) -> Result<Publishable, Refusal> {

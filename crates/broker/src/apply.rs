@@ -4,10 +4,12 @@
 //! proposed; only the origins differ. Ends of messages in a batch were carried out when they were
 //! staged, so a leader only notes them here.
 
+use std::ops::Range;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 
 use broker_core::channel::Verdict;
+use broker_core::in_place;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
@@ -20,8 +22,8 @@ use crate::durability::group_of;
 use crate::node::Node;
 use crate::origin::{self, Origin};
 use crate::placements::Placements;
-use crate::queue::{After, Arrival, Lane, Queue, resident};
-use crate::record::{self, Command, Commands, EntryMeta, Lengths};
+use crate::queue::{After, Arrivals, Lane, Queue};
+use crate::record::{BlobPlace, Command, Commands, EntryMeta, Ids};
 use crate::recovery;
 use crate::replication::{self, RollCall};
 use crate::route::keeps;
@@ -50,24 +52,58 @@ fn ordinal(id: EntryId) -> usize {
     (id.0 & ((1 << ORDINAL_BITS) - 1)) as usize
 }
 
-/// A message of the batch on its way into its queues.
+/// Messages of the batch that follow each other into the same queues, with the same meta.
 struct Published {
-    ordinal: usize,
+    ordinals: Range<usize>,
     meta: EntryMeta,
-    blob_at: u32,
-    blob_len: u32,
-    lengths: Lengths,
 }
 
 /// What the messages of a batch are.
 struct Contents<'a> {
     placements: Placements<'a, Published>,
+    /// By ordinal.
+    blobs: Vec<BlobPlace>,
     /// Bytes of all messages.
     bytes: usize,
     /// Messages that go to several queues.
     shared: Vec<(u32, AtomicU32)>,
     /// Up to which log index messages of queues may be handed out.
     marks: Vec<(QueueId, u64)>,
+}
+
+impl<'a> Contents<'a> {
+    /// Notes messages of the batch by the place and length of their blobs, up to one that is damaged.
+    fn add(
+        &mut self,
+        batch: &[u8],
+        (meta, targets): (EntryMeta, Ids<'a>),
+        mut blob: (u32, u32),
+        commands: &mut Commands<'a>,
+    ) {
+        let first = self.blobs.len();
+        let is_shared = targets.iter().len() > 1;
+        let end = loop {
+            let (at, len) = blob;
+            self.bytes += len as usize;
+            let Some(place) = BlobPlace::of(batch, at, len) else {
+                // It keeps its ordinal.
+                self.blobs.push(BlobPlace::default());
+                break self.blobs.len() - 1;
+            };
+            in_place::push(&mut self.blobs, || place);
+            if is_shared {
+                self.shared.push((at, AtomicU32::new(0)));
+            }
+            match commands.next_alike() {
+                Some(next) => blob = next,
+                None => break self.blobs.len(),
+            }
+        };
+        if first < end {
+            let ordinals = first..end;
+            self.placements.add(targets, Published { ordinals, meta });
+        }
+    }
 }
 
 /// What the leader before this one decided last comes as a batch of another node.
@@ -178,26 +214,20 @@ impl QueueGroup {
     /// is how many there are, if that is known.
     fn read<'a>(&self, node: &Node, entry: &'a CommittedEntry, publishes: usize) -> Contents<'a> {
         let mut contents = Contents {
-            placements: Placements::with_capacity(publishes),
+            placements: Placements::default(),
+            blobs: Vec::with_capacity(publishes),
             bytes: 0,
             shared: Vec::new(),
             marks: Vec::new(),
         };
-        let Contents {
-            placements,
-            bytes,
-            shared,
-            marks,
-        } = &mut contents;
-        let mut publishes = 0;
-        let commands = match Commands::of(&entry.payload) {
+        let mut commands = match Commands::of(&entry.payload) {
             Ok(commands) => commands,
             Err(fault) => {
                 tracing::error!(index = entry.index, %fault, "a committed batch cannot be read");
                 return contents;
             }
         };
-        for command in commands {
+        while let Some(command) = commands.next() {
             match command {
                 Ok(Command::Publish {
                     meta,
@@ -205,27 +235,13 @@ impl QueueGroup {
                     blob_at,
                     blob_len,
                 }) => {
-                    let blob = &entry.payload[blob_at as usize..][..blob_len as usize];
-                    if let Some(lengths) = record::blob_lengths(blob) {
-                        let message = Published {
-                            ordinal: publishes,
-                            meta,
-                            blob_at,
-                            blob_len,
-                            lengths,
-                        };
-                        placements.add(targets, message);
-                    }
-                    if targets.iter().len() > 1 {
-                        shared.push((blob_at, AtomicU32::new(0)));
-                    }
-                    publishes += 1;
-                    *bytes += blob_len as usize;
+                    let blob = (blob_at, blob_len);
+                    contents.add(&entry.payload, (meta, targets), blob, &mut commands);
                 }
                 Ok(Command::HandedOut { queue, up_to_index }) => {
                     node.files
                         .note(entry.at, self.stream, entry.index, QueueId(queue));
-                    marks.push((QueueId(queue), up_to_index));
+                    contents.marks.push((QueueId(queue), up_to_index));
                 }
                 Ok(Command::Forget { queue, .. } | Command::Returned { queue, .. }) => {
                     node.files
@@ -272,6 +288,7 @@ impl StateMachine for QueueGroup {
         node.ages.note(self.stream, entry.index, now);
         let Contents {
             mut placements,
+            blobs,
             bytes,
             shared,
             marks,
@@ -304,19 +321,19 @@ impl StateMachine for QueueGroup {
             });
             let Some(queue) = found else {
                 if node.ended_empty.has(id) {
-                    rejected.extend(run.map(|new| new.ordinal));
+                    rejected.extend(run.flat_map(|new| new.ordinals.clone()));
                 }
                 continue;
             };
             let mut after = After::default();
-            let arrivals = run.clone().map(|new| Arrival {
-                id: Some(entry_id(entry.index, new.ordinal)),
-                meta: new.meta,
-                bytes: queue.logical_bytes(new.lengths),
-                content: resident(&batch, new.blob_at, new.blob_len),
+            let rows = run.clone().map(|new| Arrivals {
+                first_id: Some(entry_id(entry.index, new.ordinals.start)),
+                meta: &new.meta,
+                blobs: &blobs[new.ordinals.clone()],
             });
-            queue.enqueue(&node, now, arrivals, &mut after);
-            let mut ids = run.clone().map(|new| entry_id(entry.index, new.ordinal));
+            queue.enqueue(&node, now, &batch, rows, &mut after);
+            let ordinals = run.clone().flat_map(|new| new.ordinals.clone());
+            let mut ids = ordinals.map(|ordinal| entry_id(entry.index, ordinal));
             if run
                 .clone()
                 .any(|new| !keeps(queue.kind, new.meta.persistent))

@@ -7,7 +7,7 @@ use broker_core::queue::Handle;
 use bytes::Bytes;
 use storage::{FileId, Location, Position, Tier};
 
-use crate::record::{self, Blob};
+use crate::record::Blob;
 
 /// A batch in memory: the journal's own bytes, shared with everyone who delivers from them.
 #[derive(Debug)]
@@ -58,17 +58,6 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// Whether it went through a dead-letter exchange, as far as it is in memory.
-    pub(crate) fn is_dead_letter(&self) -> bool {
-        match self {
-            Content::Resident { batch, at, .. } => {
-                let blob = batch.bytes.get(*at as usize..);
-                blob.is_some_and(record::is_dead_letter)
-            }
-            Content::Stored(_) | Content::Paged(_) => false,
-        }
-    }
-
     /// Whether a restart would find the message: its end must then be logged as well.
     pub(crate) fn is_logged(&self) -> bool {
         match self {

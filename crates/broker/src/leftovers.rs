@@ -154,8 +154,8 @@ mod tests {
     use broker_core::{QueueName, VhostName};
 
     use super::*;
-    use crate::queue::{After, Arrival, resident};
-    use crate::record::EntryMeta;
+    use crate::queue::{After, Arrivals};
+    use crate::record::{BlobPlace, EntryMeta};
     use crate::{Broker, BrokerOptions};
 
     const BODY_BYTES: u32 = 1 << 10;
@@ -193,14 +193,24 @@ mod tests {
             at: None,
             shared: Box::default(),
         });
-        let arrivals = (0..64).map(|n| Arrival {
-            id: None,
-            meta: EntryMeta::default(),
-            content: resident(&batch, n * BODY_BYTES, BODY_BYTES),
-            bytes: BODY_BYTES,
-        });
+        let blobs = Vec::from_iter((0..64).map(|n| BlobPlace {
+            at: n * BODY_BYTES,
+            len: BODY_BYTES,
+            ..BlobPlace::default()
+        }));
+        let arrivals = Arrivals {
+            first_id: None,
+            meta: &EntryMeta::default(),
+            blobs: &blobs,
+        };
         let now = Timestamp(1_000);
-        let base = queue.enqueue(node, now, arrivals, &mut After::default());
+        let base = queue.enqueue(
+            node,
+            now,
+            &batch,
+            [arrivals].into_iter(),
+            &mut After::default(),
+        );
         let (first, last) = (EntryId(base), EntryId(base + 63));
         node.leftovers.note(&batch, queue.id, first, last, now);
         let weak = Arc::downgrade(&batch);

@@ -18,16 +18,18 @@ pub(crate) struct Placements<'a, M> {
     ranged: usize,
 }
 
-impl<'a, M> Placements<'a, M> {
-    pub(crate) fn with_capacity(messages: usize) -> Self {
+impl<M> Default for Placements<'_, M> {
+    fn default() -> Self {
         Self {
-            messages: Vec::with_capacity(messages),
+            messages: Vec::new(),
             ranges: Vec::new(),
             targets: Ids::NONE,
             ranged: 0,
         }
     }
+}
 
+impl<'a, M> Placements<'a, M> {
     #[inline(always)]
     pub(crate) fn add(&mut self, targets: Ids<'a>, message: M) {
         if !targets.iter().eq(self.targets.iter()) {
@@ -73,7 +75,7 @@ mod tests {
             let (meta, queues) = (EntryMeta::default(), queues.iter().copied());
             record::put_publish(&mut batch, &meta, queues, &NewMessage::EMPTY);
         }
-        let mut placements = Placements::with_capacity(0);
+        let mut placements = Placements::default();
         for (number, command) in Commands::of(&batch).unwrap().enumerate() {
             if let Ok(Command::Publish { targets, .. }) = command {
                 placements.add(targets, number);

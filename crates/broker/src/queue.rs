@@ -5,6 +5,7 @@
 //! time, never across an await; lock order queue, then staging, then holder, then outbox. What
 //! needs another queue (dead letters) or the metadata (deletion) is handed back in [`After`].
 
+mod arrival;
 mod asking;
 mod cold;
 mod emptying;
@@ -21,15 +22,16 @@ use amqp::Table;
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::{QueueGone, QueueId, QueueRecord};
 use broker_core::queue::{
-    Consumer, ConsumerId, DispatchBudget, DispatchEnd, Effect, Effects, Entry, EntryId, EntryState,
-    Gone, Got, HolderId, Past, Pause, QueueCounts, QueueFault, QueueMachine, RefusedBecause,
-    ReturnCause, Settlement, TimedOut,
+    Consumer, ConsumerId, DispatchBudget, DispatchEnd, Effect, Effects, EntryId, EntryState, Gone,
+    Got, HolderId, Past, Pause, QueueCounts, QueueFault, QueueMachine, RefusedBecause, ReturnCause,
+    Settlement, TimedOut,
 };
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ConsumerTag, ExchangeName, Millis, QueueName, Timestamp, VhostName};
 use rustc_hash::FxHashMap;
 use storage::{Location, Run, StoreId, Tier};
 
+pub(crate) use self::arrival::Arrivals;
 use self::cold::{Cold, StateLock};
 use self::storm::Storms;
 use self::uncommitted::Uncommitted;
@@ -48,7 +50,7 @@ use crate::node::Node;
 use crate::observe::deaths::{DeathStrategy, QueueDeaths};
 use crate::observe::incidents::IncidentKind;
 use crate::observe::traffic::QueueTraffic;
-use crate::record::{EntryMeta, Lengths};
+use crate::record::Lengths;
 use crate::standing::Standing;
 use crate::tenants::in_hand::Counts;
 
@@ -178,14 +180,6 @@ pub(crate) struct Fetched {
     pub(crate) loaded: LoadedBlob,
 }
 
-/// An entry about to enter.
-pub(crate) struct Arrival {
-    pub(crate) id: Option<EntryId>,
-    pub(crate) meta: EntryMeta,
-    pub(crate) content: Content,
-    pub(crate) bytes: u32,
-}
-
 /// A deletion that is decided comes about within this time, or the metadata could not be changed.
 const ENDING_MAX: Millis = Millis(METADATA_MS_MAX + 1_000);
 
@@ -263,84 +257,6 @@ impl Queue {
             QueueKind::Classic => body,
             QueueKind::Quorum => properties.saturating_add(body),
         }
-    }
-
-    /// Messages enter, in order, and are dispatched. Answers the id of the first one that came
-    /// without its own.
-    pub(crate) fn enqueue(
-        self: &Arc<Self>,
-        node: &Node,
-        now: Timestamp,
-        arrivals: impl Iterator<Item = Arrival>,
-        after: &mut After,
-    ) -> u64 {
-        let mut state = self.state.lock();
-        let first_inline_id = state.next_inline_id;
-        if state.deleted {
-            if state.ends_empty {
-                let ids = (first_inline_id..).map(EntryId).zip(arrivals);
-                let refused = ids.map(|(id, arrival)| arrival.id.unwrap_or(id));
-                after.refused.extend(refused);
-            }
-            return first_inline_id;
-        }
-        self.suspend_if_unsure(node, &mut state);
-        let mut priority = None;
-        for arrival in arrivals {
-            // Whoever waits gets messages as they come: priorities order what has to wait.
-            let own = arrival.meta.priority;
-            let before = priority.replace(own);
-            if before.is_some_and(|before| !state.machine.rank_alike(before, own)) {
-                self.run(node, now, &mut state, after);
-            }
-            let id = arrival.id.unwrap_or_else(|| {
-                let id = EntryId(state.next_inline_id);
-                state.next_inline_id += 1;
-                id
-            });
-
-            let entry = Entry {
-                id,
-                content: arrival.content,
-                bytes: arrival.bytes,
-                priority: arrival.meta.priority,
-                persistent: arrival.meta.persistent,
-                expires_at: arrival.meta.expires_at,
-                delivery_count: arrival.meta.delivery_count,
-                acquired_count: arrival.meta.acquired_count,
-            };
-            if state.ends_empty && state.is_ending(now) {
-                // It goes in all the same: members of a group must agree, and the deletion may yet be refused.
-                after.refused.push(id);
-            }
-            state.memory.enters(&entry.content);
-            let load = Load::of(entry.bytes, entry.content.resident_len());
-            // rabbitmq: nobody has published a dead letter
-            state.traffic.publish += u64::from(!entry.content.is_dead_letter());
-            self.take_in(node, now, &mut state, entry, after);
-            state.arrived.add(load);
-        }
-        self.run(node, now, &mut state, after);
-        self.end_at_once(node, now, &mut state, after);
-        first_inline_id
-    }
-
-    /// What ends as it arrives had its chance: a consumer that was ready has taken it.
-    // rabbitmq: classic queues, a time to live of 0
-    fn end_at_once(
-        self: &Arc<Self>,
-        node: &Node,
-        now: Timestamp,
-        state: &mut QueueState,
-        after: &mut After,
-    ) {
-        let soon = now + Millis(1);
-        let is_due = |next: Timestamp| next <= soon;
-        if self.kind == QueueKind::Quorum || !state.machine.next_deadline().is_some_and(is_due) {
-            return;
-        }
-        state.machine.expire(soon, &mut state.effects);
-        self.run(node, now, state, after);
     }
 
     /// Deliveries of a channel of this node end one way or the other. Answers false when that has to wait for a leader.
@@ -798,10 +714,9 @@ impl Queue {
         }
         let unreadable = deliver::deliver(self, node, state, &effects, &mut after.trace_copies);
         let acked_before = state.traffic.ack;
-        for effect in &mut effects {
+        for effect in effects.drain(..) {
             self.perform_one(node, state, effect, after);
         }
-        effects.clear();
         node.counters.acked(state.traffic.ack - acked_before);
         // Keeps the capacity.
         state.effects = effects;
@@ -815,20 +730,16 @@ impl Queue {
         &self,
         node: &Node,
         state: &mut QueueState,
-        effect: &mut Effect<Content>,
+        effect: Effect<Content>,
         after: &mut After,
     ) {
-        match *effect {
+        match effect {
             // They have left already.
-            Effect::Deliver(_) => {}
-            Effect::Refused {
-                id,
-                ref content,
-                why,
-            } => {
-                state.memory.refused(id, content);
+            Effect::Deliver(delivery) => drop(delivery),
+            Effect::Refused { id, content, why } => {
+                state.memory.refused(id, &content);
                 if why == RefusedBecause::Overflow {
-                    self.ended(node, state, id, content);
+                    self.ended(node, state, id, &content);
                     let storm = &mut state.storms.get_or_insert_default().refusals;
                     if let Some(messages) = storm.add(clock::now(), 1) {
                         node.incident(self, IncidentKind::PublishesRefused { messages });
@@ -836,12 +747,8 @@ impl Queue {
                 }
                 after.refused.push(id);
             }
-            Effect::Forget {
-                id,
-                ref content,
-                why,
-            } => {
-                state.memory.leaves(content);
+            Effect::Forget { id, content, why } => {
+                state.memory.leaves(&content);
                 node.counters.forgotten(why);
                 state.traffic.ack += u64::from(why == Gone::Acked);
                 if let Some(reason) = death_of(why) {
@@ -850,25 +757,25 @@ impl Queue {
                 if why == Gone::DeadLettered && self.holds_for.is_none() {
                     node.traffic.dead_letter_confirmed(self.kind);
                 }
-                self.ended(node, state, id, content);
+                self.ended(node, state, id, &content);
             }
             Effect::DeadLetter {
                 id,
-                ref content,
+                content,
                 reason,
                 delivery_count,
                 acquired_count,
                 kept,
-                ref mut past,
+                past,
             } => {
                 let letter = Letter {
                     id,
-                    content: content.clone(),
+                    content,
                     reason,
                     delivery_count,
                     acquired_count,
                     kept,
-                    past: past.take(),
+                    past,
                 };
                 self.send_letter(node, state, letter, after);
             }
@@ -885,9 +792,9 @@ impl Queue {
             Effect::PoisonLoop {
                 id,
                 holder,
-                ref mut consumer,
+                consumer,
                 returns,
-            } => self.poison_loop(node, state, id, (holder, consumer.take()), returns),
+            } => self.poison_loop(node, state, id, (holder, consumer), returns),
             Effect::Returned {
                 id,
                 delivery_count,

@@ -15,6 +15,8 @@
 //! blob     = flags u8 · exchange (u8 length) · routing key (u8 length) · properties (u32 length) · body
 //! ```
 
+use std::ops::Range;
+
 use amqp::Properties;
 use broker_core::{Timestamp, dead_letter};
 use bytes::{Buf, BufMut, Bytes};
@@ -116,9 +118,14 @@ pub(crate) fn put_blob(out: &mut Vec<u8>, message: &NewMessage<'_>) {
     out.push(flags);
     put_short(out, message.exchange);
     put_short(out, message.routing_key);
-    out.extend_from_slice(&(message.properties.len() as u32).to_le_bytes());
-    out.extend_from_slice(message.properties);
+    put_properties(out, message.properties);
     out.extend_from_slice(message.body);
+}
+
+#[inline(always)]
+fn put_properties(out: &mut Vec<u8>, properties: &[u8]) {
+    out.extend_from_slice(&(properties.len() as u32).to_le_bytes());
+    out.extend_from_slice(properties);
 }
 
 /// Names are at most 255 bytes by the wire format; a longer one is cut rather than corrupting the record.
@@ -137,8 +144,9 @@ pub(crate) fn put_publish(
     meta: &EntryMeta,
     targets: impl ExactSizeIterator<Item = u64>,
     message: &NewMessage<'_>,
-) {
+) -> PutPublish {
     out.reserve(1 + PUBLISH_HEAD_BYTES + 8 * targets.len() + 4 + message.blob_len());
+    let at = out.len();
     let mut flags = 0;
     if meta.persistent {
         flags |= PERSISTENT;
@@ -160,8 +168,43 @@ pub(crate) fn put_publish(
     for queue in targets {
         out.extend_from_slice(&queue.to_le_bytes());
     }
+    let blob_len_at = out.len() - at;
     out.extend_from_slice(&(message.blob_len() as u32).to_le_bytes());
     put_blob(out, message);
+    let body_at = out.len() - message.body.len();
+    PutPublish {
+        head: at..body_at,
+        blob_len_at,
+        properties_bytes: message.properties.len(),
+    }
+}
+
+/// A publish command in its batch, for those that differ from it in properties and body only.
+pub(crate) struct PutPublish {
+    /// All but the body.
+    head: Range<usize>,
+    /// From the beginning of the command.
+    blob_len_at: usize,
+    properties_bytes: usize,
+}
+
+impl PutPublish {
+    /// Appends such a one to the same batch, with these properties if they are others. Answers the length of its blob.
+    #[inline(always)]
+    pub(crate) fn again(&self, out: &mut Vec<u8>, properties: Option<&[u8]>, body: &[u8]) -> usize {
+        let blob_at = out.len() + self.blob_len_at + 4;
+        match properties {
+            None => out.extend_from_within(self.head.clone()),
+            Some(properties) => {
+                out.extend_from_within(self.head.start..self.head.end - self.properties_bytes - 4);
+                put_properties(out, properties);
+            }
+        }
+        out.extend_from_slice(body);
+        let blob_len = out.len() - blob_at;
+        out[blob_at - 4..blob_at].copy_from_slice(&(blob_len as u32).to_le_bytes());
+        blob_len
+    }
 }
 
 /// Appends a forget command: these entries of the queue are gone for good.
@@ -249,15 +292,32 @@ pub(crate) enum BatchFault {
 pub(crate) struct Commands<'a> {
     batch: &'a [u8],
     at: usize,
+    /// The last publish up to the length of its blob.
+    publish_head: &'a [u8],
 }
 
 impl<'a> Commands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchFault> {
         match batch.first() {
-            Some(&BATCH_VERSION) => Ok(Self { batch, at: 1 }),
+            Some(&BATCH_VERSION) => Ok(Self {
+                batch,
+                at: 1,
+                publish_head: &[],
+            }),
             Some(&version) => Err(BatchFault::Version(version)),
             None => Err(BatchFault::Truncated(0)),
         }
+    }
+
+    /// Place and length of the blob of the next command, if that is a publish with the meta and the targets of the last.
+    #[inline(always)]
+    pub(crate) fn next_alike(&mut self) -> Option<(u32, u32)> {
+        let head = Some(self.publish_head).filter(|head| !head.is_empty())?;
+        let rest = self.batch.get(self.at..)?.strip_prefix(head)?;
+        let (len, rest) = rest.split_first_chunk()?;
+        let (at, len) = (self.batch.len() - rest.len(), u32::from_le_bytes(*len));
+        self.at = at + rest.get(..len as usize)?.len();
+        Some((at as u32, len))
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], BatchFault> {
@@ -284,7 +344,7 @@ impl<'a> Commands<'a> {
     }
 
     #[inline(always)]
-    fn publish(&mut self) -> Result<Command<'a>, BatchFault> {
+    fn publish(&mut self, began_at: usize) -> Result<Command<'a>, BatchFault> {
         let mut head = self.take(PUBLISH_HEAD_BYTES)?;
         let (flags, priority) = (head.get_u8(), head.get_u8());
         let published_at = Timestamp(head.get_u64_le());
@@ -299,6 +359,7 @@ impl<'a> Commands<'a> {
         };
         let targets = usize::from(head.get_u16_le());
         let targets = Ids(self.take(8 * targets)?);
+        self.publish_head = &self.batch[began_at..self.at];
         let blob_len = self.u32()?;
         let blob_at = self.at as u32;
         self.take(blob_len as usize)?;
@@ -314,7 +375,7 @@ impl<'a> Commands<'a> {
     fn command(&mut self) -> Result<Command<'a>, BatchFault> {
         let at = self.at;
         match self.u8()? {
-            PUBLISH => self.publish(),
+            PUBLISH => self.publish(at),
             FORGET => {
                 let queue = self.u64()?;
                 let count = self.u32()? as usize;
@@ -374,12 +435,6 @@ pub(crate) struct Blob<'a> {
     pub(crate) routing_key: &'a str,
     pub(crate) properties: &'a [u8],
     pub(crate) body: &'a [u8],
-}
-
-/// Whether the blob that begins so went through a dead-letter exchange.
-pub(crate) fn is_dead_letter(blob: &[u8]) -> bool {
-    blob.first()
-        .is_some_and(|flags| flags & BLOB_DEAD_LETTERED != 0)
 }
 
 impl<'a> Blob<'a> {
@@ -477,7 +532,31 @@ impl Lengths {
     }
 }
 
+/// Where in its batch a blob lies, and what queues count of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BlobPlace {
+    pub(crate) at: u32,
+    pub(crate) len: u32,
+    pub(crate) lengths: Lengths,
+    pub(crate) dead_lettered: bool,
+}
+
+impl BlobPlace {
+    /// `None` when those bytes of the batch are no blob.
+    #[inline(always)]
+    pub(crate) fn of(batch: &[u8], at: u32, len: u32) -> Option<Self> {
+        let blob = batch.get(at as usize..)?.get(..len as usize)?;
+        Some(Self {
+            at,
+            len,
+            lengths: blob_lengths(blob)?,
+            dead_lettered: blob.first()? & BLOB_DEAD_LETTERED != 0,
+        })
+    }
+}
+
 /// The lengths of a blob's properties and body, for whoever only counts: its names are not looked at.
+#[inline(always)]
 pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<Lengths> {
     let (&flags, rest) = bytes.split_first()?;
     let (_, rest) = short_bytes(rest)?;
@@ -532,6 +611,45 @@ mod tests {
         put_handed_out(&mut batch, 9, 77);
         put_returned(&mut batch, 9, 5, &counted(Standing::HeldBack(Timestamp(7))));
         batch
+    }
+
+    #[test]
+    fn publishes_that_are_alike_are_written_as_any_other_and_read_in_a_row() {
+        let put = |batch: &mut Vec<u8>, queue: u64, message: &NewMessage<'_>| {
+            put_publish(batch, &meta(), [queue].into_iter(), message)
+        };
+        let (mut each, mut alike) = (vec![BATCH_VERSION], vec![BATCH_VERSION]);
+        put(&mut each, 7, &MESSAGE);
+        let first = put(&mut alike, 7, &MESSAGE);
+        let mut blobs = Vec::new();
+        for (own, body) in [
+            (None, &b""[..]),
+            (Some(&[0, 0][..]), b"longer"),
+            (None, b"x"),
+        ] {
+            let properties = own.unwrap_or(MESSAGE.properties);
+            put(
+                &mut each,
+                7,
+                &NewMessage {
+                    properties,
+                    body,
+                    ..MESSAGE
+                },
+            );
+            let len = first.again(&mut alike, own, body);
+            blobs.push(((alike.len() - len) as u32, len as u32));
+        }
+        assert_eq!(alike, each);
+        put(&mut alike, 8, &MESSAGE);
+        let mut commands = Commands::of(&alike).unwrap();
+        assert_eq!(commands.next_alike(), None);
+        commands.next();
+        assert_eq!(
+            Vec::from_iter(std::iter::from_fn(|| commands.next_alike())),
+            blobs
+        );
+        assert_eq!(commands.map(Result::unwrap).count(), 1);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Where a publish goes, resolved to live queues, and the way it gets in: staged with a group, or
 //! put into a transient queue at the end of the turn.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
@@ -20,8 +21,8 @@ use crate::groups::{self, Publication};
 use crate::node::Node;
 use crate::observe::exchange::ExchangeTraffic;
 use crate::origin::{self, Origin};
-use crate::queue::{After, Arrival, Lane, Queue, resident};
-use crate::record::{self, EntryMeta, Lengths, NewMessage};
+use crate::queue::{After, Arrivals, Lane, Queue};
+use crate::record::{self, BlobPlace, EntryMeta, NewMessage};
 
 /// The queues of one routing decision, by the way they are reached.
 #[derive(Default)]
@@ -184,7 +185,7 @@ impl Route {
                 .publish(*group, &node.pressure, &publication, origin());
         }
         if !self.inline.is_empty() {
-            turn.add(self.clone(), meta, message, origin());
+            turn.add(self, meta, message, origin());
         }
     }
 }
@@ -207,16 +208,17 @@ fn delays(node: &Node, vhost: &VhostName, routed: &Routed) -> SmallVec<[(Arc<Rou
 #[derive(Default)]
 pub(crate) struct InlineTurn {
     bytes: Vec<u8>,
-    messages: Vec<InlineMessage>,
+    rows: Vec<InlineRow>,
+    /// Of each message.
+    blobs: Vec<BlobPlace>,
+    origins: Vec<Origin>,
 }
 
-struct InlineMessage {
+/// Messages that follow each other on one route, with the same meta.
+struct InlineRow {
     route: Arc<Route>,
     meta: EntryMeta,
-    at: u32,
-    len: u32,
-    lengths: Lengths,
-    origin: Origin,
+    messages: Range<usize>,
 }
 
 /// Bytes after which a turn is ended early, so that one stuck message pins no more than this.
@@ -225,21 +227,31 @@ const INLINE_TURN_BYTES_MAX: usize = 256 << 10;
 impl InlineTurn {
     fn add(
         &mut self,
-        route: Arc<Route>,
+        route: &Arc<Route>,
         meta: &EntryMeta,
         message: &NewMessage<'_>,
         origin: Origin,
     ) {
         let at = self.bytes.len();
         record::put_blob(&mut self.bytes, message);
-        self.messages.push(InlineMessage {
-            route,
-            meta: *meta,
+        self.blobs.push(BlobPlace {
             at: at as u32,
             len: (self.bytes.len() - at) as u32,
             lengths: message.lengths(),
-            origin,
+            dead_lettered: message.dead_lettered,
         });
+        self.origins.push(origin);
+        let end = self.blobs.len();
+        match self.rows.last_mut() {
+            Some(row) if Arc::ptr_eq(&row.route, route) && row.meta == *meta => {
+                row.messages.end = end
+            }
+            _ => self.rows.push(InlineRow {
+                route: route.clone(),
+                meta: *meta,
+                messages: end - 1..end,
+            }),
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -248,56 +260,46 @@ impl InlineTurn {
 
     /// Puts the messages into their queues and tells their publishers.
     pub(crate) fn end(&mut self, node: &Node) {
-        if self.messages.is_empty() {
+        if self.rows.is_empty() {
             return;
         }
         let now = clock::now();
+        let shared = self.rows.iter().filter(|row| row.route.inline.len() > 1);
+        let shared = shared.flat_map(|row| &self.blobs[row.messages.clone()]);
         let batch = Arc::new(Batch {
             bytes: std::mem::take(&mut self.bytes).into(),
             at: None,
-            shared: self
-                .messages
-                .iter()
-                .filter(|message| message.route.inline.len() > 1)
-                .map(|message| (message.at, AtomicU32::new(0)))
-                .collect(),
+            shared: shared.map(|blob| (blob.at, AtomicU32::new(0))).collect(),
         });
         let mut rejected: Vec<usize> = Vec::new();
-        let mut first = 0;
-        let same_route = |a: &InlineMessage, b: &InlineMessage| Arc::ptr_eq(&a.route, &b.route);
-        for run in self.messages.chunk_by(same_route) {
+        for run in self.rows.chunk_by(|a, b| Arc::ptr_eq(&a.route, &b.route)) {
+            let (first, end) = (run[0].messages.start, run[run.len() - 1].messages.end);
             for queue in &run[0].route.inline {
                 let mut after = After::default();
-                let arrivals = run.iter().map(|message| Arrival {
-                    id: None,
-                    meta: message.meta,
-                    content: resident(&batch, message.at, message.len),
-                    bytes: queue.logical_bytes(message.lengths),
+                let rows = run.iter().map(|row| Arrivals {
+                    first_id: None,
+                    meta: &row.meta,
+                    blobs: &self.blobs[row.messages.clone()],
                 });
-                let base = queue.enqueue(node, now, arrivals, &mut after);
-                let last = EntryId(base + run.len() as u64 - 1);
+                let base = queue.enqueue(node, now, &batch, rows, &mut after);
+                let last = EntryId(base + (end - first) as u64 - 1);
                 node.leftovers
                     .note(&batch, queue.id, EntryId(base), last, now);
-                rejected.extend(
-                    after
-                        .refused
-                        .iter()
-                        .map(|id| first + (id.0 - base) as usize),
-                );
+                let refused = after.refused.iter();
+                rejected.extend(refused.map(|id| first + (id.0 - base) as usize));
                 node.carry_out(queue, after);
             }
-            first += run.len();
         }
         rejected.sort_unstable();
-        let origins: Vec<Origin> = self
-            .messages
-            .drain(..)
-            .map(|message| message.origin)
-            .collect();
-        origin::tell(node, &origins, |at| match rejected.binary_search(&at) {
-            Ok(_) => Verdict::Rejected,
-            Err(_) => Verdict::Stored,
+        self.rows.clear();
+        self.blobs.clear();
+        origin::tell(node, &self.origins, |at| {
+            match rejected.binary_search(&at) {
+                Ok(_) => Verdict::Rejected,
+                Err(_) => Verdict::Stored,
+            }
         });
+        self.origins.clear();
     }
 }
 

@@ -170,9 +170,6 @@ impl Paced {
 
 /// Charges a publish to all its paces; the longest wait becomes the session's.
 pub(crate) fn charge(paces: &[Pace], session: &SessionShared, body_bytes: usize) {
-    if paces.is_empty() {
-        return;
-    }
     let now_us = clock::now_us();
     let waits = paces
         .iter()

@@ -57,6 +57,29 @@ fn each_publish_is_judged_by_its_own_properties() {
 }
 
 #[test]
+fn each_publish_keeps_its_own_body_and_properties_however_long_the_row_is() {
+    conformance(|trial| {
+        for kind in BOTH {
+            let (channel, queue) = filled(trial, kind, &[]);
+            channel.confirm_select();
+            let text = |n: usize| "x".repeat(n * n % 5_000);
+            let properties = |n: usize| match n % 7 {
+                0..3 => Properties::persistent().header("mark", "usual"),
+                _ => Properties::persistent().header("mark", "m".repeat(n / 2 % 40).as_str()),
+            };
+            let row = (0..300).map(|n| Publication::to_queue(&queue, text(n)).with(properties(n)));
+            channel.publish_at_once(&Vec::from_iter(row));
+            assert!(channel.outcomes().iter().all(|(_, taken)| *taken));
+            channel.consume(&ConsumerSpec::of(&queue));
+            for (n, delivery) in channel.expect_deliveries(300).iter().enumerate() {
+                assert_eq!(delivery.text(), text(n));
+                assert_eq!(delivery.properties.get("mark"), properties(n).get("mark"));
+            }
+        }
+    });
+}
+
+#[test]
 fn publishes_before_a_faulty_one_count_once_and_those_behind_it_not_at_all() {
     conformance(|trial| {
         let (channel, queue) = filled(trial, "classic", &[]);

@@ -153,15 +153,45 @@ fn malformed_properties_are_an_internal_error() {
     }
 }
 
+/// What is found must not depend on which properties came before.
+fn whole(bytes: &[u8], channel: u16, size_max: u64) -> Option<(amqp::Content<'_>, &[u8])> {
+    let found = whole_content(&DECODER, bytes, channel, size_max, None);
+    for known in [&[0, 0][..], &[0x10, 0, 2]] {
+        let known = Some(Properties::trusted(known));
+        assert_eq!(
+            whole_content(&DECODER, bytes, channel, size_max, known),
+            found
+        );
+    }
+    found
+}
+
+#[test]
+fn a_content_with_any_octet_changed_is_judged_alike_whatever_came_before() {
+    const BODY_SIZE_ENDS_AT: usize = 18;
+    let bytes = content_frames(7, b"0123456789");
+    for (at, octet) in (0..bytes.len()).flat_map(|at| [0, 1, 3, 0xff].map(|octet| (at, octet))) {
+        let mut changed = bytes.clone();
+        changed[at] = octet;
+        let is_in_body = (bytes.len() - 11..bytes.len() - 1).contains(&at);
+        let is_empty = (at, octet) == (BODY_SIZE_ENDS_AT, 0);
+        let is_found = whole(&changed, 7, SIZE_MAX).is_some();
+        assert_eq!(
+            is_found,
+            is_in_body || is_empty || changed == bytes,
+            "{octet} at {at}"
+        );
+    }
+}
+
 #[test]
 fn a_whole_content_is_found_as_slices_of_the_buffer() {
     for body in [&b""[..], b"0123456789"] {
         let mut bytes = content_frames(7, body);
-        let length = bytes.len();
         bytes.extend_from_slice(b"what follows");
-        let content = whole_content(&DECODER, &bytes, 7, SIZE_MAX).expect("whole");
-        assert_eq!((content.body, content.used), (body, length));
-        assert_eq!(content.properties, [0, 0]);
+        let (content, behind) = whole(&bytes, 7, SIZE_MAX).expect("whole");
+        assert_eq!((content.body, behind), (body, &b"what follows"[..]));
+        assert_eq!(content.properties.raw(), [0, 0]);
     }
 }
 
@@ -169,19 +199,15 @@ fn a_whole_content_is_found_as_slices_of_the_buffer() {
 fn a_content_that_is_cut_anywhere_is_left_to_the_assembly() {
     let bytes = content_frames(7, b"0123456789");
     for end in 0..bytes.len() {
-        assert_eq!(
-            whole_content(&DECODER, &bytes[..end], 7, SIZE_MAX),
-            None,
-            "at {end}"
-        );
+        assert_eq!(whole(&bytes[..end], 7, SIZE_MAX), None, "at {end}");
     }
 }
 
 #[test]
 fn contents_of_other_channels_in_pieces_or_too_large_are_left_to_the_assembly() {
     let bytes = content_frames(7, b"0123456789");
-    assert_eq!(whole_content(&DECODER, &bytes, 8, SIZE_MAX), None);
-    assert_eq!(whole_content(&DECODER, &bytes, 7, 9), None);
+    assert_eq!(whole(&bytes, 8, SIZE_MAX), None);
+    assert_eq!(whole(&bytes, 7, 9), None);
     let bytes = content_frames(7, &[1; 10_000]);
-    assert_eq!(whole_content(&DECODER, &bytes, 7, SIZE_MAX), None);
+    assert_eq!(whole(&bytes, 7, SIZE_MAX), None);
 }

@@ -73,6 +73,11 @@ impl Amount {
         self.messages -= 1;
         self.bytes -= u64::from(bytes);
     }
+
+    pub(super) fn sub_all(&mut self, others: Amount) {
+        self.messages -= others.messages;
+        self.bytes -= others.bytes;
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]

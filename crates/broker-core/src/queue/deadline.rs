@@ -268,7 +268,7 @@ impl<C: Handle> QueueMachine<C> {
             self.give_back(now, place, ReturnCause::Timeout, out);
         }
         if action != TimeoutAction::CloseChannel || !told_before {
-            out.push(Effect::TimedOut(report));
+            out.push(Effect::TimedOut(Box::new(report)));
         }
     }
 

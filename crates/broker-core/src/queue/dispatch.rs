@@ -1,18 +1,18 @@
 //! Handing messages out: to consumers in turn, or to a channel that asks.
 
-use super::effect::{Delivery, Effect, Effects, Got, QueueFault};
-use super::entry::{ConsumerId, Entry, EntryId, HolderId};
+use super::counts::Amount;
+use super::effect::{Effects, Got, QueueFault};
+use super::entry::{ConsumerId, EntryId, HolderId};
 use super::handle::Handle;
 use super::held::HoldList;
 use super::leases::{Lease, NO_LIMIT, Role};
-use super::limits::Admission;
-use super::machine::{NO_LETTER, QueueMachine, dead_letter, forget_past};
-use super::message::{Message, State};
+use super::machine::{NO_LETTER, QueueMachine, forget_past};
+use super::message::State;
 use super::ready::Head;
+use super::receivers::{Receivers, delivery, last_delivery, note_late};
 use super::table::Place;
-use super::{CONSUMERS_PER_QUEUE_MAX, Pause, RefusedBecause};
+use super::{CONSUMERS_PER_QUEUE_MAX, Pause};
 use crate::dead_letter::DeathReason;
-use crate::in_place;
 use crate::settings::QueueKind;
 use crate::time::{Millis, Timestamp};
 
@@ -36,100 +36,26 @@ pub enum DispatchEnd {
     Budget,
 }
 
+/// Every message is below it.
+const NO_END: EntryId = EntryId(u64::MAX);
+
+/// One message, of any size.
+const ONE: Amount = Amount {
+    messages: 1,
+    bytes: u64::MAX,
+};
+
 /// What happened to the message that is next.
+#[derive(Clone, Copy)]
 pub(super) enum Step {
-    Delivered { bytes: u32 },
+    /// It was handed out, and maybe some behind it.
+    Delivered(Amount),
     Expired,
     NoCredit,
     Empty,
 }
 
 impl<C: Handle> QueueMachine<C> {
-    /// Takes a message in, or refuses it. Nothing is handed out, except when a limit would
-    /// otherwise cost a message that a consumer could take at once.
-    // rabbitmq: queues, length limits and overflow
-    #[inline(always)]
-    pub fn enqueue(&mut self, now: Timestamp, entry: Entry<C>, out: &mut Effects<C>) {
-        self.enqueue_asking(now, entry, out, &mut anyone);
-    }
-
-    /// The same, where each consumer is asked for as [`QueueMachine::dispatch_asking`] does.
-    #[inline(always)]
-    pub fn enqueue_asking(
-        &mut self,
-        now: Timestamp,
-        entry: Entry<C>,
-        out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
-    ) {
-        if !self.table.takes(entry.id) {
-            let why = RefusedBecause::IdNotIncreasing;
-            out.push(Effect::Refused {
-                id: entry.id,
-                content: entry.content,
-                why,
-            });
-            return;
-        }
-        match self.admit(now, entry.bytes, out, may_take) {
-            Admission::Taken => {
-                self.append(now, entry);
-                self.after_enqueue(now, out, may_take);
-            }
-            Admission::Refused { dead_letter } => self.refuse(now, entry, dead_letter, out),
-        }
-    }
-
-    #[inline(always)]
-    fn append(&mut self, now: Timestamp, entry: Entry<C>) {
-        let expires_at = self.rules.expiry(now, entry.expires_at);
-        let level = self.rules.level(entry.priority);
-        if entry.acquired_count > 0 && self.rules.kind == QueueKind::Classic {
-            self.letters_from = self.letters_from.min(entry.id);
-        }
-        self.insert(entry, level, expires_at);
-    }
-
-    #[inline(always)]
-    pub(super) fn insert(&mut self, entry: Entry<C>, level: u8, expires_at: Option<Timestamp>) {
-        let Entry {
-            id,
-            content,
-            bytes,
-            persistent,
-            delivery_count,
-            acquired_count,
-            ..
-        } = entry;
-        let mut message = Message::new(content, bytes, level, expires_at);
-        message.persistent = persistent;
-        message.delivery_count = delivery_count;
-        message.acquired_count = acquired_count;
-        let place = self.table.push(id, message);
-        if expires_at.is_some() {
-            self.watch_expiry(place, expires_at);
-        }
-        self.ready.push(level, place);
-        self.amounts.ready.add(bytes);
-    }
-
-    fn refuse(&mut self, now: Timestamp, entry: Entry<C>, dead: bool, out: &mut Effects<C>) {
-        let (id, content) = (entry.id, entry.content.clone());
-        if dead && self.has_dead_letter_exchange() {
-            let expires_at = self.rules.expiry(now, entry.expires_at);
-            let mut message = Message::new(entry.content, entry.bytes, 0, expires_at);
-            message.delivery_count = entry.delivery_count;
-            message.acquired_count = entry.acquired_count;
-            let reason = DeathReason::MaxLength;
-            out.push(dead_letter(&self.rules, id, message, reason, None));
-        }
-        out.push(Effect::Refused {
-            id,
-            content,
-            why: RefusedBecause::Overflow,
-        });
-    }
-
     /// Hands ready messages to consumers that can be given some, within the budget.
     // rabbitmq: queues, consumers
     pub fn dispatch(
@@ -152,7 +78,7 @@ impl<C: Handle> QueueMachine<C> {
     ) -> DispatchEnd {
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
-            if let Some(end) = self.step_within(now, budget, out, may_take) {
+            if let Some(end) = self.step_within(now, (NO_END, budget), out, may_take) {
                 return end;
             }
         }
@@ -181,7 +107,7 @@ impl<C: Handle> QueueMachine<C> {
             {
                 return Err(next);
             }
-            if let Some(end) = self.step_within(now, budget, out, may_take) {
+            if let Some(end) = self.step_within(now, (end, budget), out, may_take) {
                 return Ok(end);
             }
         }
@@ -193,18 +119,22 @@ impl<C: Handle> QueueMachine<C> {
         self.table.id_at(self.ready.head()?.place)
     }
 
-    /// Takes a step off the budget; answers why there was none.
+    /// Takes a step, for messages below an id, off the budget; answers why there was none.
     #[inline(always)]
     fn step_within(
         &mut self,
         now: Timestamp,
-        budget: &mut DispatchBudget,
+        (end, budget): (EntryId, &mut DispatchBudget),
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
     ) -> Option<DispatchEnd> {
-        let bytes = match self.step(now, out, may_take) {
-            Step::Delivered { bytes } => bytes,
-            Step::Expired => 0,
+        let most = Amount {
+            messages: budget.messages.into(),
+            bytes: budget.bytes,
+        };
+        let spent = match self.stride(now, (end, most), out, may_take) {
+            Step::Delivered(amount) => amount,
+            Step::Expired => Amount { bytes: 0, ..ONE },
             Step::NoCredit => {
                 self.letters_from = NO_LETTER;
                 return Some(DispatchEnd::NoCredit);
@@ -214,16 +144,27 @@ impl<C: Handle> QueueMachine<C> {
                 return Some(DispatchEnd::Empty);
             }
         };
-        budget.messages -= 1;
-        budget.bytes = budget.bytes.saturating_sub(u64::from(bytes));
+        budget.messages -= spent.messages as u32;
+        budget.bytes = budget.bytes.saturating_sub(spent.bytes);
         None
     }
 
     /// Deals with the message that is next.
-    #[inline(always)]
     pub(super) fn step(
         &mut self,
         now: Timestamp,
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+    ) -> Step {
+        self.stride(now, (NO_END, ONE), out, may_take)
+    }
+
+    /// The same, and if it is handed out, so are its neighbours that are next and below an id, until that is so much.
+    #[inline(always)]
+    fn stride(
+        &mut self,
+        now: Timestamp,
+        (end, most): (EntryId, Amount),
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
     ) -> Step {
@@ -233,57 +174,36 @@ impl<C: Handle> QueueMachine<C> {
         let Some(spot) = self.table.locate(head.place) else {
             return Step::Empty;
         };
-        let Some((entry, message)) = self.table.at_mut(spot) else {
-            return Step::Empty;
+        let most = Amount {
+            messages: self.ready.in_a_row(head).min(most.messages),
+            ..most
         };
-        if message.expired(now) {
-            self.die(head.place, DeathReason::Expired, out);
-            return Step::Expired;
-        }
-        let at = loop {
-            let Some(at) = self.rotation.first(&mut self.leases) else {
-                return Step::NoCredit;
-            };
-            let lease = self.leases.get_mut(at);
-            let asked = lease.consumer.filter(|_| !lease.no_ack);
-            if asked.is_none_or(|consumer| may_take(consumer, lease.holder)) {
-                break at;
-            }
-            lease.paused |= Pause::TENANT;
+        let mut receivers = Receivers {
+            rotation: &mut self.rotation,
+            leases: &mut self.leases,
+            holds: &mut self.holds,
+            pasts: &mut self.pasts,
+            late_from: &mut self.late_from,
+            unacked: &mut self.amounts.unacked,
+            kind: self.rules.kind,
+            letters_from: self.letters_from,
+            now,
+            out,
         };
-        let lease = self.leases.get_mut(at);
-        let (bytes, no_ack) = (message.bytes, lease.no_ack);
-        let to = (lease.consumer, lease.holder);
-        // rabbitmq: classic queues, a dead letter that meets a waiting consumer is not redelivered
-        let is_handed_on = self.letters_from <= entry && message.state == State::Ready;
-        if no_ack {
-            if let Some((entry, message)) = self.table.take(spot) {
-                forget_past(&mut self.pasts, head.place);
-                in_place::push(out, || {
-                    let mut last = last_delivery(entry, message, to);
-                    last.redelivered &= !is_handed_on;
-                    Effect::Deliver(last)
-                });
+        let step = self.table.stretch(
+            spot,
+            #[inline(always)]
+            |stretch| receivers.serve((stretch, head.place), (end, most), may_take),
+        );
+        match step {
+            Step::Delivered(given) => {
+                self.amounts.ready.sub_all(given);
+                self.ready.take(head, given.messages, &self.table);
             }
-        } else {
-            in_place::push(out, || {
-                let mut delivery = delivery(entry, message, to);
-                delivery.redelivered &= !is_handed_on;
-                Effect::Deliver(delivery)
-            });
-            let hold = self
-                .holds
-                .push(&mut lease.holds, at, (head.place, bytes), now);
-            message.state = State::Held(hold);
-            note_late(&mut self.late_from, lease.timeout_ms, now);
-            self.amounts.unacked.add(bytes);
+            Step::Expired => self.die(head.place, DeathReason::Expired, out),
+            Step::NoCredit | Step::Empty => {}
         }
-        self.amounts.ready.sub(bytes);
-        // rabbitmq: a classic queue notices that a consumer is full when it has the next message for it
-        let stays = lease.has_credit() || self.rules.kind == QueueKind::Classic;
-        self.rotation.turn(stays, &mut self.leases);
-        self.ready.take(head, &self.table);
-        Step::Delivered { bytes }
+        step
     }
 
     /// A message that was taken out is held by this lease.
@@ -380,46 +300,4 @@ impl<C: Handle> QueueMachine<C> {
 #[inline]
 pub(super) fn anyone(_: ConsumerId, _: HolderId) -> bool {
     true
-}
-
-/// Who gets a delivery.
-type Receiver = (Option<ConsumerId>, HolderId);
-
-/// A delivery that its receiver has to settle.
-#[inline]
-fn delivery<C: Clone>(entry: EntryId, message: &Message<C>, to: Receiver) -> Delivery<C> {
-    Delivery {
-        consumer: to.0,
-        holder: to.1,
-        entry,
-        content: message.content.clone(),
-        bytes: message.bytes,
-        delivery_count: message.delivery_count,
-        acquired_count: message.acquired_count,
-        redelivered: message.acquired_count > 0,
-        no_ack: false,
-    }
-}
-
-/// A delivery with which the message has left the queue.
-fn last_delivery<C>(entry: EntryId, message: Message<C>, to: Receiver) -> Delivery<C> {
-    Delivery {
-        consumer: to.0,
-        holder: to.1,
-        entry,
-        content: message.content,
-        bytes: message.bytes,
-        delivery_count: message.delivery_count,
-        acquired_count: message.acquired_count,
-        redelivered: message.acquired_count > 0,
-        no_ack: true,
-    }
-}
-
-/// A delivery begins: the next late moment is not after its own.
-fn note_late(late_from: &mut Option<Timestamp>, timeout_ms: u64, now: Timestamp) {
-    if timeout_ms != NO_LIMIT {
-        let late_at = Timestamp(now.0.saturating_add(timeout_ms));
-        *late_from = Some(late_from.map_or(late_at, |at| at.min(late_at)));
-    }
 }

@@ -126,7 +126,7 @@ pub enum Effect<C> {
         why: CancelCause,
     },
     /// Deliveries were not settled in time; they have been returned already.
-    TimedOut(TimedOut),
+    TimedOut(Box<TimedOut>),
     /// Another consumer, or none, is the single active one.
     ActiveConsumer {
         /// The one.

@@ -1,7 +1,9 @@
 //! A message as a queue sees it: a number, a size, counts and times. Never its bytes.
 
 use std::borrow::Cow;
+use std::iter;
 
+use super::message::Message;
 use crate::dead_letter::DeathReason;
 use crate::time::Timestamp;
 
@@ -52,6 +54,53 @@ impl<C> Entry<C> {
             delivery_count: 0,
             acquired_count: 0,
         }
+    }
+
+    /// As a row of one.
+    pub(super) fn into_row(self) -> (Row, iter::Once<(C, u32)>) {
+        let row = Row {
+            first_id: self.id,
+            priority: self.priority,
+            persistent: self.persistent,
+            expires_at: self.expires_at,
+            delivery_count: self.delivery_count,
+            acquired_count: self.acquired_count,
+        };
+        (row, iter::once((self.content, self.bytes)))
+    }
+}
+
+/// What messages share that come into a queue one after the other, and differ in content and size only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Row {
+    /// Of the first; each of the others has the next.
+    pub first_id: EntryId,
+    /// See [`Entry::priority`].
+    pub priority: Option<u8>,
+    /// See [`Entry::persistent`].
+    pub persistent: bool,
+    /// See [`Entry::expires_at`].
+    pub expires_at: Option<Timestamp>,
+    /// See [`Entry::delivery_count`].
+    pub delivery_count: u32,
+    /// See [`Entry::acquired_count`].
+    pub acquired_count: u32,
+}
+
+impl Row {
+    /// One of the row, at the level and with the end that its queue gives it.
+    #[inline(always)]
+    pub(super) fn message<C>(
+        &self,
+        (content, bytes): (C, u32),
+        level: u8,
+        expires_at: Option<Timestamp>,
+    ) -> Message<C> {
+        let mut message = Message::new(content, bytes, level, expires_at);
+        message.persistent = self.persistent;
+        message.delivery_count = self.delivery_count;
+        message.acquired_count = self.acquired_count;
+        message
     }
 }
 

@@ -90,7 +90,7 @@ impl Holds {
 
     /// Appends to the lease's list and answers the hold's number. Times within a list never
     /// decrease, even when the clock does.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(
         &mut self,
         list: &mut HoldList,
@@ -135,7 +135,7 @@ impl Holds {
     }
 
     /// Takes a hold out of its lease's list.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, list: &mut HoldList, at: u32) {
         let hold = self.slots[at as usize];
         match hold.previous {

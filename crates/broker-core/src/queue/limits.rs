@@ -50,23 +50,11 @@ impl<C: Handle> QueueMachine<C> {
                 return Admission::Refused { dead_letter };
             }
             match self.step(now, out, may_take) {
-                Step::Delivered { .. } | Step::Expired => {}
+                Step::Delivered(_) | Step::Expired => {}
                 Step::NoCredit | Step::Empty => return Admission::Refused { dead_letter },
             }
         }
         Admission::Taken
-    }
-
-    #[inline]
-    pub(super) fn after_enqueue(
-        &mut self,
-        now: Timestamp,
-        out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
-    ) {
-        if self.rules.is_limited() {
-            self.enforce_limits(now, out, may_take);
-        }
     }
 
     /// Drops heads until the queue is within its limits, if that is its way.
@@ -88,7 +76,7 @@ impl<C: Handle> QueueMachine<C> {
             }
             work -= 1;
             match self.step(now, out, may_take) {
-                Step::Delivered { .. } | Step::Expired => {}
+                Step::Delivered(_) | Step::Expired => {}
                 Step::NoCredit => self.drop_head(out),
                 Step::Empty => return,
             }

@@ -204,7 +204,7 @@ impl<C: Handle> QueueMachine<C> {
 
     fn take_ready(&mut self, state: State, level: u8, place: Place) {
         match self.ready.head() {
-            Some(head) if head.place == place => self.ready.take(head, &self.table),
+            Some(head) if head.place == place => self.ready.take(head, 1, &self.table),
             _ => {
                 // The line tells stale places by the table, so the message must not look ready.
                 if let Some(message) = self.table.get_mut(place) {

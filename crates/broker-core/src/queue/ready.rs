@@ -66,13 +66,13 @@ impl Line {
     }
 
     #[inline]
-    fn pop_front(&mut self) {
+    fn pop_front(&mut self, places: u64) {
         let Some(run) = self.runs.front_mut() else {
             return;
         };
-        self.places -= 1;
-        run.first = run.first.plus(1);
-        run.len -= 1;
+        self.places -= places;
+        run.first = run.first.plus(places);
+        run.len -= places;
         if run.len == 0 {
             self.runs.pop_front();
             self.shrink();
@@ -100,14 +100,23 @@ impl Line {
     /// Makes the front a live place.
     fn trim(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
         while self.stale > 0 && self.front().is_some_and(&mut is_stale) {
-            self.pop_front();
+            self.pop_front(1);
             self.stale -= 1;
         }
     }
 
+    /// How many places from the front on are neighbours, and known to be live.
+    fn in_a_row(&self) -> u64 {
+        match self.runs.front() {
+            Some(run) if self.stale == 0 => run.len,
+            _ => 1,
+        }
+    }
+
+    /// Takes out so many of those that are `in_a_row`.
     #[inline]
-    fn pop(&mut self, is_stale: impl FnMut(Place) -> bool) {
-        self.pop_front();
+    fn pop(&mut self, places: u64, is_stale: impl FnMut(Place) -> bool) {
+        self.pop_front(places);
         if self.stale > 0 {
             self.trim(is_stale);
         }
@@ -158,7 +167,7 @@ impl StalePlaces {
 
 impl Returns {
     fn pop(&mut self) {
-        self.line.pop(|place| self.stale.take(place));
+        self.line.pop(1, |place| self.stale.take(place));
     }
 
     fn leave(&mut self, place: Place) {
@@ -240,13 +249,8 @@ impl Ready {
         &mut self.levels[at]
     }
 
-    /// A message for the first time; its place is the latest of all.
+    /// Messages for the first time, with places one after the other that are the latest of all.
     #[inline]
-    pub(super) fn push(&mut self, priority: u8, place: Place) {
-        self.level(priority).line.push(place);
-    }
-
-    /// As `push`, for messages with places one after the other.
     pub(super) fn push_run(&mut self, priority: u8, first: Place, len: u64) {
         self.level(priority).line.push_run(Run { first, len });
     }
@@ -289,9 +293,20 @@ impl Ready {
             .chain(levels.filter_map(|(at, level)| level.head(at)))
     }
 
-    /// Takes a head out, whatever its message is by then.
+    /// How many messages are next from this head on that have places one after the other; the head at least.
     #[inline]
-    pub(super) fn take<C: Handle>(&mut self, head: Head, table: &Table<C>) {
+    pub(super) fn in_a_row(&self, head: Head) -> u64 {
+        match head.source {
+            Source::Line(at) if self.levels[at].requeued.is_empty() => {
+                self.levels[at].line.in_a_row()
+            }
+            _ => 1,
+        }
+    }
+
+    /// Takes out so many of those that are `in_a_row` from a head on, one at least, whatever they are by then.
+    #[inline]
+    pub(super) fn take<C: Handle>(&mut self, head: Head, messages: u64, table: &Table<C>) {
         match head.source {
             Source::Returned => {
                 if let Some(returned) = &mut self.returned {
@@ -301,7 +316,7 @@ impl Ready {
             Source::Requeued(at) => {
                 self.levels[at].requeued.pop_first();
             }
-            Source::Line(at) => self.levels[at].line.pop(waits_no_more(table)),
+            Source::Line(at) => self.levels[at].line.pop(messages, waits_no_more(table)),
         }
     }
 

@@ -22,7 +22,8 @@ impl<C: Handle> QueueMachine<C> {
         }
         let level = self.rules.level(entry.priority);
         let expires_at = entry.expires_at;
-        self.insert(entry, level, expires_at);
+        let (row, message) = entry.into_row();
+        self.insert(&row, message, level, expires_at);
         true
     }
 
@@ -42,7 +43,8 @@ impl<C: Handle> QueueMachine<C> {
             } else if let Some((id, rest, bytes)) = messages.next() {
                 let mut entry = Entry::new(id, C::taken_up(rest), bytes);
                 entry.persistent = persistent;
-                self.insert(entry, level, None);
+                let (row, message) = entry.into_row();
+                self.insert(&row, message, level, None);
             } else {
                 return;
             }

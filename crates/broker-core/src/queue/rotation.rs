@@ -73,6 +73,14 @@ impl Rotation {
         }
     }
 
+    /// Whether nobody else of its priority stands behind the first.
+    #[inline]
+    pub(super) fn is_alone(&self) -> bool {
+        self.turns
+            .first()
+            .is_some_and(|turns| turns.line.len() == 1)
+    }
+
     /// The first has had its turn: it goes to the end, or out.
     #[inline]
     pub(super) fn turn(&mut self, stays: bool, leases: &mut Leases) {

@@ -1,11 +1,15 @@
 //! How deliveries end: acked, discarded or returned.
 
+use super::counts::Amount;
 use super::effect::{DiscardCause, Effect, Effects, Gone, ReturnCause, Settlement};
 use super::entry::{EntryId, HolderId};
 use super::handle::Handle;
+use super::held::Hold;
+use super::leases::Leases;
 use super::machine::{QueueMachine, forget_past};
 use super::message::State;
 use super::past::{Attempt, AttemptEnd};
+use super::rotation::Rotation;
 use super::table::Place;
 use crate::dead_letter::DeathReason;
 use crate::in_place;
@@ -31,21 +35,24 @@ impl<C: Handle> QueueMachine<C> {
         how: Settlement,
         out: &mut Effects<C>,
     ) -> u32 {
-        let mut settled = 0;
-        for id in ids {
+        let (mut settled, mut rest) = (0, ids);
+        while let Some(id) = rest.first() {
             let done = match how {
-                Settlement::Ack => self.ack(holder, *id, out),
+                Settlement::Ack => self.ack(holder, rest, out),
                 Settlement::Discard(cause) => self.held_by(holder, *id).map(|(place, _)| {
                     self.discard(now, place, cause, out);
+                    1
                 }),
                 Settlement::Requeue(cause) => self.held_by(holder, *id).map(|(place, _)| {
                     self.give_back(now, place, cause, out);
+                    1
                 }),
             };
             match done {
-                Some(()) => settled += 1,
+                Some(count) => settled += count as u32,
                 None => self.late_settles += 1,
             }
+            rest = &rest[done.unwrap_or(1)..];
         }
         self.after_settle(now, how, out);
         settled
@@ -111,31 +118,43 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
-    /// The usual end of a delivery, without a second look-up.
-    fn ack(&mut self, holder: HolderId, id: EntryId, out: &mut Effects<C>) -> Option<()> {
-        let spot = self.table.spot(id)?;
-        let State::Held(hold) = self.table.at_mut(spot)?.1.state else {
-            return None;
-        };
-        let at = self.holds.get(hold).lease;
-        let place = self.holds.get(hold).place;
-        let lease = self.leases.get_mut(at);
-        if lease.holder != holder {
-            return None;
-        }
-        self.holds.remove(&mut lease.holds, hold);
-        if !lease.queued {
-            self.after_release(at);
-        }
-        let (id, message) = self.table.take(spot)?;
-        forget_past(&mut self.pasts, place);
-        self.amounts.unacked.sub(message.bytes);
-        in_place::push(out, || Effect::Forget {
-            id,
-            content: message.content,
-            why: Gone::Acked,
+    /// The usual end of a delivery: of the first of these, and of those behind it that are its neighbours in the table.
+    /// Answers how many that were; none if the channel does not hold the first.
+    fn ack(&mut self, holder: HolderId, ids: &[EntryId], out: &mut Effects<C>) -> Option<usize> {
+        let spot = self.table.spot(*ids.first()?)?;
+        let (mut acked, mut last) = (Amount::default(), None);
+        self.table.stretch(spot, |stretch| {
+            for id in ids {
+                let (_, message) = stretch.peek().filter(|(next, _)| next == id)?;
+                let State::Held(hold) = message.state else {
+                    return None;
+                };
+                let Hold {
+                    lease: at, place, ..
+                } = *self.holds.get(hold);
+                let lease = self.leases.get_mut(at);
+                if lease.holder != holder {
+                    return None;
+                }
+                self.holds.remove(&mut lease.holds, hold);
+                if !lease.queued {
+                    after_release(&mut self.leases, &mut self.rotation, at);
+                }
+                forget_past(&mut self.pasts, place);
+                let (id, message) = stretch.take()?;
+                acked.add(message.bytes);
+                last = Some(place);
+                in_place::push(out, || Effect::Forget {
+                    id,
+                    content: message.content,
+                    why: Gone::Acked,
+                });
+            }
+            Some(())
         });
-        Some(())
+        self.table.look_behind(last?);
+        self.amounts.unacked.sub_all(acked);
+        Some(acked.messages as usize)
     }
 
     pub(super) fn held_by(&mut self, holder: HolderId, id: EntryId) -> Option<(Place, u32)> {
@@ -268,12 +287,7 @@ impl<C: Handle> QueueMachine<C> {
 
     /// A hold of this lease has ended: it may be served again, or be over.
     pub(super) fn after_release(&mut self, at: u32) {
-        let lease = self.leases.get(at);
-        if lease.consumer().is_none() {
-            self.leases.end_if_idle(at);
-        } else if !lease.queued {
-            self.rotation.join(at, &mut self.leases);
-        }
+        after_release(&mut self.leases, &mut self.rotation, at);
     }
 
     pub(super) fn after_settle(&mut self, now: Timestamp, how: Settlement, out: &mut Effects<C>) {
@@ -301,5 +315,14 @@ impl<C: Handle> QueueMachine<C> {
                 message.state = State::Held(hold);
             }
         });
+    }
+}
+
+fn after_release(leases: &mut Leases, rotation: &mut Rotation, at: u32) {
+    let lease = leases.get(at);
+    if lease.consumer().is_none() {
+        leases.end_if_idle(at);
+    } else if !lease.queued {
+        rotation.join(at, leases);
     }
 }

@@ -7,6 +7,7 @@
 
 mod chunk;
 mod resting;
+mod stretch;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use super::handle::Handle;
 use super::message::Message;
 use chunk::Chunk;
 use resting::Resting;
+pub(super) use stretch::Stretch;
 
 /// Messages per chunk. Small enough that a nearly empty queue costs little, large enough that the
 /// directory is short.
@@ -115,27 +117,41 @@ impl<C: Handle> Table<C> {
         self.last_id.is_none_or(|last| id > last)
     }
 
-    /// Appends a message. Its id must be one that the table `takes`.
+    /// Appends messages with ids one after the other, of which the table `takes` the first. Answers the first place, and
+    /// what there is.
     #[inline(always)]
-    pub(super) fn push(&mut self, id: EntryId, message: Message<C>) -> Place {
-        debug_assert!(self.takes(id));
-        let place = self.next;
-        self.next = Place(place.0 + 1);
-        self.last_id = Some(id);
-        self.live += 1;
-        if message.persistent {
-            self.persistent.add(message.bytes);
+    pub(super) fn extend(
+        &mut self,
+        first_id: EntryId,
+        mut messages: impl ExactSizeIterator<Item = Message<C>>,
+    ) -> (Place, Amount) {
+        debug_assert!(self.takes(first_id));
+        let (first, mut all, mut persistent) = (self.next, Amount::default(), Amount::default());
+        while messages.len() > 0 {
+            let (place, id) = (self.next, EntryId(first_id.0 + all.messages));
+            if place.slot() == 0 {
+                self.open_chunk(place.chunk(), id);
+            }
+            let count = messages
+                .len()
+                .min(CHUNK_LEN as usize - usize::from(place.slot()));
+            let counted = messages.by_ref().take(count).inspect(|message| {
+                all.add(message.bytes);
+                if message.persistent {
+                    persistent.add(message.bytes);
+                }
+            });
+            let chunk = self.chunks.back_mut();
+            chunk.expect("one is open").extend(id, counted);
+            self.next = place.plus(count as u64);
+            self.last_id = Some(EntryId(id.0 + (count as u64 - 1)));
+            self.live += count;
+            if self.next.slot() == 0 {
+                self.chunk_is_full();
+            }
         }
-        if place.slot() == 0 {
-            self.open_chunk(place.chunk(), id);
-        }
-        if let Some(chunk) = self.chunks.back_mut() {
-            chunk.push(id, message);
-        }
-        if u64::from(place.slot()) + 1 == CHUNK_LEN {
-            self.chunk_is_full();
-        }
-        place
+        self.persistent.add_all(persistent);
+        (first, all)
     }
 
     /// Appends as many messages as make a full chunk, which wait and are put down already, all of one level
@@ -193,8 +209,7 @@ impl<C: Handle> Table<C> {
 
     #[inline(never)]
     fn open_chunk(&mut self, number: u64, first_id: EntryId) {
-        // `live` counts the message that opens the chunk already.
-        if self.live > 1 {
+        if self.live > 0 {
             self.chunks
                 .push_back(Chunk::new(number, first_id, CHUNK_LEN as usize));
             return;
@@ -295,23 +310,30 @@ impl<C: Handle> Table<C> {
         self.chunks[spot.chunk].at_mut(spot.cell)
     }
 
-    /// Removes the message of a spot.
+    /// Lets `visit` go through the messages from a spot on, and take some out.
     #[inline(always)]
-    pub(super) fn take(&mut self, spot: Spot) -> Option<(EntryId, Message<C>)> {
+    pub(super) fn stretch<R>(
+        &mut self,
+        spot: Spot,
+        visit: impl FnOnce(&mut Stretch<'_, C>) -> R,
+    ) -> R {
         let chunk = &mut self.chunks[spot.chunk];
-        let taken = chunk.take(spot.cell)?;
-        self.live -= 1;
-        if taken.1.persistent {
-            self.persistent.sub(taken.1.bytes);
+        let mut stretch = Stretch::new(chunk.cells_from(spot.cell));
+        let answer = visit(&mut stretch);
+        let (end, taken) = (spot.cell + stretch.at, stretch.taken);
+        if taken == 0 {
+            return answer;
         }
+        self.persistent.sub_all(stretch.taken_persistent);
+        self.live -= usize::from(taken);
+        chunk.live -= taken;
         // Messages that leave the first chunk in their order will all have left soon.
-        let drains = |live| {
-            spot.chunk == 0 && live > 0 && spot.cell as u64 + 1 + u64::from(live) == CHUNK_LEN
-        };
+        let drains =
+            |live| spot.chunk == 0 && live > 0 && end as u64 + u64::from(live) == CHUNK_LEN;
         if chunk.live < PACK_BELOW && !drains(chunk.live) {
             self.thin_out(spot.chunk);
         }
-        Some(taken)
+        answer
     }
 
     pub(super) fn get(&self, place: Place) -> Option<Cow<'_, Message<C>>> {
@@ -333,7 +355,7 @@ impl<C: Handle> Table<C> {
     }
 
     pub(super) fn remove(&mut self, place: Place) -> Option<(EntryId, Message<C>)> {
-        self.take(self.locate(place)?)
+        self.stretch(self.locate(place)?, |stretch| stretch.take())
     }
 
     // --- By id. ---
@@ -351,6 +373,11 @@ impl<C: Handle> Table<C> {
         let (place, spot) = self.bisect(id)?;
         self.found = place;
         Some(spot)
+    }
+
+    /// Whatever is looked for by its id next may well be behind this place.
+    pub(super) fn look_behind(&mut self, place: Place) {
+        self.found = place;
     }
 
     /// The place of a live message.

@@ -29,7 +29,18 @@ impl Precedent {
         self.version == Some(version)
             && is_same_name(&self.routing_key, publish.routing_key)
             && is_same_name(&self.exchange, publish.exchange)
-            && (self.properties == publish.properties || self.decides_as(publish.properties))
+            && self.covers_properties(publish.properties)
+    }
+
+    /// Whether it stands for any other publish.
+    pub(super) fn stands(&self) -> bool {
+        self.version.is_some()
+    }
+
+    /// Whether one that it covers is still covered with these properties.
+    #[inline]
+    pub(super) fn covers_properties(&self, properties: &[u8]) -> bool {
+        self.properties == properties || self.decides_as(properties)
     }
 
     /// Ids, times and headers may differ: routes that depend on them set no precedent.

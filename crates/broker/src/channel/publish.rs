@@ -1,8 +1,9 @@
 //! Publishing: the hot path from a client's message to its queues.
 
+use std::ptr;
 use std::sync::Arc;
 
-use amqp::{Properties, PropertiesBuilder};
+use amqp::{Content, Properties, PropertiesBuilder};
 use broker_core::channel::{ChannelMode, Verdict};
 use broker_core::router::has_carbon_copies;
 use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
@@ -21,7 +22,7 @@ use crate::observe::partners::SentCounts;
 use crate::origin::{self, CommitReceipt, Origin};
 use crate::outbox::{MessageView, Outgoing};
 use crate::queue::Queue;
-use crate::record::{EntryMeta, NewMessage};
+use crate::record::{EntryMeta, NewMessage, PutPublish};
 use crate::replies::{REPLY_QUEUE, ReplyName};
 use crate::route::Route;
 
@@ -49,18 +50,76 @@ impl Channel {
     /// # Errors
     /// The exchange is missing, internal or closed to the user, or a property is not acceptable.
     pub fn publish(&mut self, publish: Publish<'_>) -> Result<(), Refusal> {
-        if publish.immediate {
+        self.publish_row(publish, || None)
+    }
+
+    /// The same, and then for each content that `more` has: publishes that differ from the first in nothing else, and
+    /// that have all come by now.
+    ///
+    /// # Errors
+    /// As [`Channel::publish`]; those before the refused one count, and `more` is not asked again.
+    pub fn publish_row<'a>(
+        &mut self,
+        first: Publish<'a>,
+        mut more: impl FnMut() -> Option<Content<'a>>,
+    ) -> Result<(), Refusal> {
+        if first.immediate {
             return Err(Refusal::ImmediateNotSupported);
         }
         // A refusal ends the channel, which needs no precedent then.
         let mut precedent = self.precedent.take().unwrap_or_default();
-        self.judge(&publish, &mut precedent)?;
-        self.take(&publish, &precedent.prepared)?;
+        let mut publish = first;
+        loop {
+            self.judge(&publish, &mut precedent)?;
+            let next = match self.take(&publish, &precedent.prepared)? {
+                Some(put) if precedent.stands() => {
+                    self.take_alike((&put, publish.properties), &precedent, &mut more)
+                }
+                _ => more(),
+            };
+            let Some(next) = next else {
+                break;
+            };
+            (publish.properties, publish.body) = (next.properties.raw(), next.body);
+        }
         self.precedent = Some(precedent);
         Ok(())
     }
 
+    /// Takes those behind a publish with these properties that go the very same way, into the same run; answers the
+    /// first that does not. What was found of metadata, alarms and gates is true of a moment at which they had come.
+    #[inline(always)]
+    fn take_alike<'a>(
+        &mut self,
+        (put, properties): (&PutPublish, &[u8]),
+        precedent: &Precedent,
+        more: &mut impl FnMut() -> Option<Content<'a>>,
+    ) -> Option<Content<'a>> {
+        let mut taken = 0;
+        let other = loop {
+            let Some(next) = more() else {
+                break None;
+            };
+            let own = Some(next.properties.raw()).filter(|own| !ptr::eq(*own, properties));
+            let bytes = next.body.len();
+            let is_alike = self.run.takes(bytes)
+                && !self.node.flow.memory.must_look(bytes as u64)
+                && self.access.check_size(bytes).is_ok()
+                && own.is_none_or(|own| precedent.covers_properties(own));
+            if !is_alike {
+                break Some(next);
+            }
+            self.access.charge(&self.holder.session, bytes);
+            self.holder.traffic.sizes.published(bytes);
+            self.run.add_alike(put, own, next.body);
+            taken += 1;
+        };
+        self.count_routed(&precedent.prepared.route, taken, Unroutable::No);
+        other
+    }
+
     /// Makes the precedent one for this publish, if it is not.
+    #[inline(always)]
     fn judge(&mut self, publish: &Publish<'_>, precedent: &mut Precedent) -> Result<(), Refusal> {
         // Both are asked before the route is: they may change in between.
         let (is_cut_off, version) = (self.node.is_cut_off(), self.node.metadata.version());
@@ -75,28 +134,30 @@ impl Channel {
         Ok(())
     }
 
-    /// Takes a publish that passed its checks.
-    fn take(&mut self, publish: &Publish<'_>, prepared: &Prepared) -> Result<(), Refusal> {
+    /// Takes a publish that passed its checks. Answers where it lies in the run, if nothing else had to be done with it.
+    #[inline(always)]
+    fn take(
+        &mut self,
+        publish: &Publish<'_>,
+        prepared: &Prepared,
+    ) -> Result<Option<PutPublish>, Refusal> {
         self.access.charge(&self.holder.session, publish.body.len());
-        if self
-            .node
-            .firehose
-            .runs_in(&self.holder.session.options.vhost)
-        {
+        let vhost = &self.holder.session.options.vhost;
+        let is_traced = self.node.firehose.runs_in(vhost);
+        if is_traced {
             self.tell_published(publish, prepared);
         }
         if self.mode == ChannelMode::Tx {
-            return self.hold(publish, prepared.clone());
+            return self.hold(publish, prepared.clone()).map(|()| None);
         }
-        match prepared.group_of_run(&self.node, publish.body.len()) {
-            Some(group) => {
-                self.count(publish, &prepared.route, false);
-                let meta = prepared.meta(self.turn_time());
-                self.add_to_run(group, &meta, &prepared.message(publish));
-            }
-            None => self.send(publish, prepared, None),
-        }
-        Ok(())
+        let Some(group) = prepared.group_of_run(&self.node, publish.body.len()) else {
+            self.send(publish, prepared, None);
+            return Ok(None);
+        };
+        self.count(publish, &prepared.route, false);
+        let meta = prepared.meta(self.turn_time());
+        let put = self.add_to_run(group, &meta, &prepared.message(publish));
+        Ok((!is_traced).then_some(put))
     }
 
     /// Tells the firehose of a publish.
@@ -383,17 +444,28 @@ impl Channel {
     /// Counts a publish for the channel and for its exchange.
     #[inline(always)]
     fn count(&mut self, publish: &Publish<'_>, route: &Arc<Route>, taken: bool) {
-        let traffic = &self.holder.traffic;
-        traffic.publish.add(1);
-        traffic.sizes.published(publish.body.len());
-        let is_unroutable = route.is_empty() && !taken;
-        let counts = SentCounts {
-            published: 1,
-            to_confirm: u64::from(self.mode == ChannelMode::Confirm),
-            returned: u64::from(is_unroutable && publish.mandatory),
-            dropped: u64::from(is_unroutable && !publish.mandatory),
+        self.holder.traffic.sizes.published(publish.body.len());
+        let unroutable = match (route.is_empty() && !taken, publish.mandatory) {
+            (false, _) => Unroutable::No,
+            (true, true) => Unroutable::Returned,
+            (true, false) => Unroutable::Dropped,
         };
-        if is_unroutable {
+        self.count_routed(route, 1, unroutable);
+    }
+
+    /// The same for so many, but for their sizes.
+    #[inline(always)]
+    fn count_routed(&mut self, route: &Arc<Route>, publishes: u64, unroutable: Unroutable) {
+        let all_if = |holds: bool| if holds { publishes } else { 0 };
+        let counts = SentCounts {
+            published: publishes,
+            to_confirm: all_if(self.mode == ChannelMode::Confirm),
+            returned: all_if(unroutable == Unroutable::Returned),
+            dropped: all_if(unroutable == Unroutable::Dropped),
+        };
+        let traffic = &self.holder.traffic;
+        traffic.publish.add(publishes);
+        if unroutable != Unroutable::No {
             traffic.return_unroutable.add(counts.returned);
             traffic.drop_unroutable.add(counts.dropped);
         }
@@ -418,6 +490,14 @@ impl Channel {
         let outbox = &self.holder.session.options.outbox;
         outbox.push(self.holder.number, &[Outgoing::Return { message: view }]);
     }
+}
+
+/// Whether a publish has found no queue, and what became of it then.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unroutable {
+    No,
+    Returned,
+    Dropped,
 }
 
 /// Whether a publish is for one queue by name, and has found it: no declaration or binding can add another.

@@ -8,7 +8,7 @@ use broker_core::channel::ChannelMode;
 use super::Channel;
 use crate::groups::{self, Publications};
 use crate::origin::Origin;
-use crate::record::{self, EntryMeta, NewMessage};
+use crate::record::{self, EntryMeta, NewMessage, PutPublish};
 
 /// A larger body is staged by itself: one more copy of it would cost more than its locks.
 pub(super) const RUN_BODY_BYTES_MAX: usize = 4 << 10;
@@ -31,6 +31,20 @@ impl Run {
     pub(super) fn count(&self) -> u32 {
         self.gathered.count
     }
+
+    /// Whether it goes on with one more message, of so many bytes.
+    #[inline]
+    pub(super) fn takes(&self, body_bytes: usize) -> bool {
+        body_bytes <= RUN_BODY_BYTES_MAX && self.gathered.batch.len() < RUN_BYTES_MAX
+    }
+
+    /// One more, that differs from one of this run in its body, and in these properties if any.
+    #[inline(always)]
+    pub(super) fn add_alike(&mut self, like: &PutPublish, properties: Option<&[u8]>, body: &[u8]) {
+        let run = &mut self.gathered;
+        run.blob_bytes += like.again(&mut run.batch, properties, body);
+        run.count += 1;
+    }
 }
 
 impl Channel {
@@ -40,8 +54,8 @@ impl Channel {
         (group, queues): (u32, &[u64]),
         meta: &EntryMeta,
         message: &NewMessage<'_>,
-    ) {
-        if self.run.gathered.group != group || self.run.gathered.batch.len() >= RUN_BYTES_MAX {
+    ) -> PutPublish {
+        if self.run.gathered.group != group || !self.run.takes(message.body.len()) {
             self.end_run();
         }
         let run = &mut self.run.gathered;
@@ -51,10 +65,10 @@ impl Channel {
                 .reserve(self.run.last_bytes + self.run.last_bytes / SPARE_PART);
             run.batch.push(record::BATCH_VERSION);
         }
-        record::put_publish(&mut run.batch, meta, queues.iter().copied(), message);
         run.count += 1;
         run.blob_bytes += message.blob_len();
         run.logged |= groups::is_logged(group, meta);
+        record::put_publish(&mut run.batch, meta, queues.iter().copied(), message)
     }
 
     /// Stages what was gathered. No memory is kept: the channel may be idle from here on.

@@ -15,7 +15,7 @@ use broker_core::{Timestamp, VhostName};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
-use crate::content::Content;
+use crate::content::{Batch, Content};
 
 /// What an entry takes beside its message: its place in the queue's table.
 pub(crate) const ENTRY_BYTES: u64 = 64;
@@ -398,15 +398,19 @@ impl QueueMemory {
     }
 
     /// A message's bytes are in memory from here on.
-    #[inline(always)]
     pub(crate) fn enters(&mut self, content: &Content) {
-        let Content::Resident { batch, at, len } = content else {
-            return;
-        };
-        let bytes = u64::from(*len) + ENTRY_BYTES;
+        if let Content::Resident { batch, at, len } = content {
+            self.enters_at(batch, *at, *len);
+        }
+    }
+
+    /// The same of one that lies there.
+    #[inline(always)]
+    pub(crate) fn enters_at(&mut self, batch: &Batch, at: u32, len: u32) {
+        let bytes = u64::from(len) + ENTRY_BYTES;
         self.resident_bytes += bytes;
         self.resident_messages += 1;
-        match batch.shared(*at, &mut self.next_shared) {
+        match batch.shared(at, &mut self.next_shared) {
             None => self.own_bytes += bytes,
             Some(queues) if queues.fetch_add(1, Ordering::AcqRel) == 0 => {
                 self.shared_bytes += bytes as i64;

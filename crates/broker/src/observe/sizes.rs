@@ -43,6 +43,7 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
+    #[inline]
     pub(crate) fn published(&self, bytes: usize) {
         let bytes = bytes as u64;
         let class = SIZE_CLASSES.iter().position(|bound| bytes <= *bound);

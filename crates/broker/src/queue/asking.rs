@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use broker_core::Timestamp;
-use broker_core::queue::{ConsumerId, DispatchBudget, DispatchEnd, Entry, HolderId};
+use broker_core::queue::{ConsumerId, DispatchBudget, DispatchEnd, HolderId, Row};
 use rustc_hash::FxHashMap;
 
 use super::{After, Queue, QueueState};
@@ -25,22 +25,19 @@ impl Queue {
         is_unsure
     }
 
-    /// A message enters.
+    /// A row of messages enters.
     #[inline(always)]
     pub(super) fn take_in(
         self: &Arc<Self>,
         node: &Node,
         now: Timestamp,
         state: &mut QueueState,
-        entry: Entry<Content>,
+        (row, messages): (Row, impl ExactSizeIterator<Item = (Content, u32)>),
         after: &mut After,
     ) {
-        let (machine, effects) = (&mut state.machine, &mut state.effects);
-        if !node.in_hand.any() {
-            return machine.enqueue(now, entry, effects);
-        }
         let mut ask = self.ask(node, &state.holders, &mut after.full_hands);
-        machine.enqueue_asking(now, entry, effects, &mut ask);
+        let (machine, effects) = (&mut state.machine, &mut state.effects);
+        machine.enqueue_row(now, row, messages, effects, &mut ask);
     }
 
     /// Messages are handed out.
@@ -55,32 +52,18 @@ impl Queue {
         if self.suspend_if_unsure(node, state) {
             return DispatchEnd::NoCredit;
         }
-        if node.replicates(self.lane) {
-            let (unmarked, mut ask) = (
-                state.unmarked(),
-                self.ask(node, &state.holders, &mut after.full_hands),
-            );
-            let is_limited = node.in_hand.any();
-            let mut may_take = |consumer, holder| !is_limited || ask(consumer, holder);
-            let end = state.machine.dispatch_below(
-                unmarked,
-                now,
-                budget,
-                &mut state.effects,
-                &mut may_take,
-            );
-            drop(ask);
-            return end.unwrap_or_else(|next| {
-                self.mark_ahead(node, state, next);
-                DispatchEnd::NoCredit
-            });
-        }
-        let (machine, effects) = (&mut state.machine, &mut state.effects);
-        if !node.in_hand.any() {
-            return machine.dispatch(now, budget, effects);
-        }
+        let unmarked = node.replicates(self.lane).then(|| state.unmarked());
         let mut ask = self.ask(node, &state.holders, &mut after.full_hands);
-        machine.dispatch_asking(now, budget, effects, &mut ask)
+        let (machine, effects) = (&mut state.machine, &mut state.effects);
+        let Some(unmarked) = unmarked else {
+            return machine.dispatch_asking(now, budget, effects, &mut ask);
+        };
+        let end = machine.dispatch_below(unmarked, now, budget, effects, &mut ask);
+        drop(ask);
+        end.unwrap_or_else(|next| {
+            self.mark_ahead(node, state, next);
+            DispatchEnd::NoCredit
+        })
     }
 
     fn ask<'a>(
@@ -89,7 +72,11 @@ impl Queue {
         holders: &'a FxHashMap<HolderId, Arc<Holder>>,
         looked_at: &'a mut Counts,
     ) -> impl FnMut(ConsumerId, HolderId) -> bool + 'a {
+        let is_limited = node.in_hand.any();
         move |consumer, holder| {
+            if !is_limited {
+                return true;
+            }
             let Some(holder) = holders.get(&holder) else {
                 return true;
             };

@@ -128,7 +128,7 @@ impl Queue {
         effects: &Effects<Content>,
     ) -> Vec<(Arc<Holder>, TimedOut, IncidentKind)> {
         let late = effects.iter().filter_map(|effect| match effect {
-            Effect::TimedOut(late) => Some(late),
+            Effect::TimedOut(late) => Some(&**late),
             _ => None,
         });
         let told = late.filter_map(|late| {

@@ -105,6 +105,23 @@ async fn the_smaller_of_two_message_sizes_counts_and_a_change_counts_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_above_the_size_limit_is_refused_in_the_middle_of_a_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    let mut client = Client::connect(&broker);
+    client.declare("q", true, &[]).await;
+    limit_user(&broker, "max-message-size", 3).await;
+    let first = publish(b"a");
+    let mut more = ["b", "four", "c"].into_iter().map(|body| amqp::Content {
+        properties: amqp::Properties::trusted(first.properties),
+        body: body.as_bytes(),
+    });
+    let refusal = client.channel.publish_row(first, || more.next());
+    assert!(matches!(refusal, Err(Refusal::TenantLimit { .. })));
+    assert_eq!(client.drain("q").await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_come_too_fast_wait_and_then_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open(dir.path()).await;

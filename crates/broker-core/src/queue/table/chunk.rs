@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::super::entry::EntryId;
 use super::super::handle::Handle;
 use super::super::message::Message;
+use super::PACK_BELOW;
 use super::resting::Resting;
 use crate::in_place;
 
@@ -18,8 +19,8 @@ pub(super) struct Cell<C> {
 enum Cells<C: Handle> {
     /// The slot is the index. Ids stay when their messages go, so ids can be searched for.
     Dense(Vec<Cell<C>>),
-    /// Survivors by slot.
-    Packed(Vec<(u8, EntryId, Message<C>)>),
+    /// Survivors, and the slot of each.
+    Packed(Vec<Cell<C>>, [u8; PACK_BELOW as usize]),
     /// All of them, put down until the first one is needed.
     Resting(Resting<C>),
 }
@@ -58,20 +59,24 @@ impl<C: Handle> Chunk<C> {
         (self.number, self.first_id, self.live) = (number, first_id, 0);
         match &mut self.cells {
             Cells::Dense(cells) => cells.clear(),
-            Cells::Packed(_) | Cells::Resting(_) => self.cells = Cells::Dense(Vec::new()),
+            Cells::Packed(..) | Cells::Resting(_) => self.cells = Cells::Dense(Vec::new()),
         }
     }
 
-    /// Takes the next slot. Only a chunk that was never packed gets messages.
+    /// Takes the next slots, for messages with ids one after the other. Only a chunk that was never packed gets any.
     #[inline(always)]
-    pub(super) fn push(&mut self, id: EntryId, message: Message<C>) {
-        if let Cells::Dense(cells) = &mut self.cells {
+    pub(super) fn extend(&mut self, first_id: EntryId, messages: impl Iterator<Item = Message<C>>) {
+        let Cells::Dense(cells) = &mut self.cells else {
+            return;
+        };
+        let before = cells.len();
+        for (message, id) in messages.zip(first_id.0..) {
             in_place::push(cells, || Cell {
-                id,
+                id: EntryId(id),
                 message: Some(message),
             });
-            self.live += 1;
         }
+        self.live += (cells.len() - before) as u16;
     }
 
     /// The index of a slot among the cells; in a dense chunk its message may be gone.
@@ -82,7 +87,7 @@ impl<C: Handle> Chunk<C> {
                 let index = usize::from(slot);
                 (index < cells.len()).then_some(index)
             }
-            Cells::Packed(cells) => cells.binary_search_by_key(&slot, |cell| cell.0).ok(),
+            Cells::Packed(cells, slots) => slots[..cells.len()].binary_search(&slot).ok(),
             Cells::Resting(cells) => {
                 let index = usize::from(slot);
                 (index < cells.len()).then_some(index)
@@ -100,7 +105,7 @@ impl<C: Handle> Chunk<C> {
                 let cell = cells.get(index).filter(|cell| cell.id == id)?;
                 Some((index, cell.message.is_some()))
             }
-            Cells::Packed(_) => None,
+            Cells::Packed(..) => None,
             Cells::Resting(cells) => (cells.id_at(index) == Some(id)).then_some((index, true)),
         }
     }
@@ -113,9 +118,9 @@ impl<C: Handle> Chunk<C> {
                 cells[index].message.as_ref()?;
                 Some((index, index as u8))
             }
-            Cells::Packed(cells) => {
-                let index = cells.binary_search_by_key(&id, |cell| cell.1).ok()?;
-                Some((index, cells[index].0))
+            Cells::Packed(cells, slots) => {
+                let index = cells.binary_search_by_key(&id, |cell| cell.id).ok()?;
+                Some((index, slots[index]))
             }
             Cells::Resting(cells) => {
                 let index = cells.slot_of(id)?;
@@ -127,13 +132,9 @@ impl<C: Handle> Chunk<C> {
     #[inline]
     pub(super) fn at(&self, index: usize) -> Option<(EntryId, Cow<'_, Message<C>>)> {
         match &self.cells {
-            Cells::Dense(cells) => {
+            Cells::Dense(cells) | Cells::Packed(cells, _) => {
                 let cell = &cells[index];
                 Some((cell.id, Cow::Borrowed(cell.message.as_ref()?)))
-            }
-            Cells::Packed(cells) => {
-                let cell = &cells[index];
-                Some((cell.1, Cow::Borrowed(&cell.2)))
             }
             Cells::Resting(cells) => cells.at(index),
         }
@@ -175,55 +176,39 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
+    /// The cells from this index on. Whoever takes messages out of them counts them off, and packs a packed chunk again.
     #[inline(always)]
-    pub(super) fn at_mut(&mut self, index: usize) -> Option<(EntryId, &mut Message<C>)> {
+    pub(super) fn cells_from(&mut self, index: usize) -> &mut [Cell<C>] {
         self.wake();
         match &mut self.cells {
-            Cells::Dense(cells) => {
-                let cell = &mut cells[index];
-                Some((cell.id, cell.message.as_mut()?))
-            }
-            Cells::Packed(cells) => {
-                let cell = &mut cells[index];
-                Some((cell.1, &mut cell.2))
-            }
-            Cells::Resting(_) => None,
+            Cells::Dense(cells) | Cells::Packed(cells, _) => &mut cells[index..],
+            Cells::Resting(_) => &mut [],
         }
     }
 
     #[inline(always)]
-    pub(super) fn take(&mut self, index: usize) -> Option<(EntryId, Message<C>)> {
-        self.wake();
-        let taken = match &mut self.cells {
-            Cells::Dense(cells) => {
-                let cell = &mut cells[index];
-                (cell.id, cell.message.take()?)
-            }
-            Cells::Packed(cells) => {
-                let (_, id, message) = cells.remove(index);
-                if cells.len() * 2 <= cells.capacity() {
-                    cells.shrink_to_fit();
-                }
-                (id, message)
-            }
-            Cells::Resting(_) => return None,
-        };
-        self.live -= 1;
-        Some(taken)
+    pub(super) fn at_mut(&mut self, index: usize) -> Option<(EntryId, &mut Message<C>)> {
+        let cell = self.cells_from(index).first_mut()?;
+        Some((cell.id, cell.message.as_mut()?))
     }
 
-    /// Keeps the survivors only.
+    /// Keeps the survivors only, which must be fewer than [`PACK_BELOW`].
     pub(super) fn pack(&mut self) {
-        let Cells::Dense(cells) = &mut self.cells else {
-            return;
+        let (cells, known) = match &mut self.cells {
+            Cells::Dense(cells) => (cells, None),
+            Cells::Packed(cells, slots) => (cells, Some(*slots)),
+            Cells::Resting(_) => return,
         };
-        let mut packed = Vec::with_capacity(usize::from(self.live));
-        for (slot, cell) in cells.drain(..).enumerate() {
-            if let Some(message) = cell.message {
-                packed.push((slot as u8, cell.id, message));
-            }
+        let mut slots = [0; PACK_BELOW as usize];
+        let live = (0..cells.len()).filter(|index| cells[*index].message.is_some());
+        for (slot, index) in slots.iter_mut().zip(live) {
+            *slot = known.map_or(index as u8, |known| known[index]);
         }
-        self.cells = Cells::Packed(packed);
+        cells.retain(|cell| cell.message.is_some());
+        // Shrunk in place, the survivors would keep the large block from being used again as one.
+        let mut survivors = Vec::with_capacity(cells.len());
+        survivors.append(cells);
+        self.cells = Cells::Packed(survivors, slots);
     }
 
     /// Whether it has room for so many messages at most.
@@ -240,7 +225,7 @@ impl<C: Handle> Chunk<C> {
         (0..self.cells_len()).filter_map(|index| {
             let (_, message) = self.at(index)?;
             let slot = match &self.cells {
-                Cells::Packed(cells) => cells[index].0,
+                Cells::Packed(_, slots) => slots[index],
                 Cells::Dense(_) | Cells::Resting(_) => index as u8,
             };
             Some((slot, message))
@@ -249,16 +234,16 @@ impl<C: Handle> Chunk<C> {
 
     fn cells_len(&self) -> usize {
         match &self.cells {
-            Cells::Dense(cells) => cells.len(),
-            Cells::Packed(cells) => cells.len(),
+            Cells::Dense(cells) | Cells::Packed(cells, _) => cells.len(),
             Cells::Resting(cells) => cells.len(),
         }
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         match &self.cells {
-            Cells::Dense(cells) => cells.capacity() * size_of::<Cell<C>>(),
-            Cells::Packed(cells) => cells.capacity() * size_of::<(u8, EntryId, Message<C>)>(),
+            Cells::Dense(cells) | Cells::Packed(cells, _) => {
+                cells.capacity() * size_of::<Cell<C>>()
+            }
             Cells::Resting(cells) => cells.memory_bytes(),
         }
     }

@@ -10,9 +10,13 @@ fn filled(n: u64) -> (Table<u64>, Vec<Place>) {
     let mut table = Table::new();
     // Ids with gaps, as the log gives them.
     let places = (0..n)
-        .map(|i| table.push(EntryId(i * 3 + 1), message(i)))
+        .map(|i| push(&mut table, EntryId(i * 3 + 1), message(i)))
         .collect();
     (table, places)
+}
+
+fn push<C: Handle>(table: &mut Table<C>, id: EntryId, message: Message<C>) -> Place {
+    table.extend(id, std::iter::once(message)).0
 }
 
 #[test]
@@ -32,7 +36,7 @@ fn a_stuck_message_keeps_little_more_than_itself() {
     let stuck = places[0];
     let mut last = stuck;
     for i in 1..100_000 {
-        let place = table.push(EntryId(i * 3 + 1), message(i));
+        let place = push(&mut table, EntryId(i * 3 + 1), message(i));
         if last != stuck {
             table.remove(last);
         }
@@ -86,7 +90,7 @@ fn an_emptied_table_gives_its_memory_back_and_goes_on() {
         table.memory_bytes()
     );
     for i in 0..300 {
-        let place = table.push(EntryId(100_000 + i), message(i));
+        let place = push(&mut table, EntryId(100_000 + i), message(i));
         assert_eq!(table.find(EntryId(100_000 + i)), Some(place));
         assert_eq!(
             table.remove(place).map(|(id, m)| (id.0, m.content)),
@@ -101,7 +105,7 @@ fn persistent_messages_are_counted_for_as_long_as_they_live() {
     let (mut table, places) = filled(300);
     let mut passing = message(300);
     passing.persistent = false;
-    let passing = table.push(EntryId(1_000), passing);
+    let passing = push(&mut table, EntryId(1_000), passing);
     for place in [places[0], places[200], passing] {
         table.remove(place);
     }

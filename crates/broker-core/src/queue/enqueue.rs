@@ -1,0 +1,110 @@
+//! Taking messages in, or refusing them. What a limit says of a message is in `limits`.
+
+use std::iter;
+
+use super::RefusedBecause;
+use super::dispatch::anyone;
+use super::effect::{Effect, Effects};
+use super::entry::{ConsumerId, Entry, EntryId, HolderId, Row};
+use super::handle::Handle;
+use super::limits::Admission;
+use super::machine::{QueueMachine, dead_letter};
+use crate::dead_letter::DeathReason;
+use crate::settings::QueueKind;
+use crate::time::Timestamp;
+
+impl<C: Handle> QueueMachine<C> {
+    /// Takes a message in, or refuses it. Nothing is handed out, except when a limit would
+    /// otherwise cost a message that a consumer could take at once.
+    // rabbitmq: queues, length limits and overflow
+    pub fn enqueue(&mut self, now: Timestamp, entry: Entry<C>, out: &mut Effects<C>) {
+        let (row, message) = entry.into_row();
+        self.enqueue_row(now, row, message, out, &mut anyone);
+    }
+
+    /// The same for each message of a row, given as its content and what the length limits count. Consumers are asked for
+    /// as [`QueueMachine::dispatch_asking`] does.
+    #[inline(always)]
+    pub fn enqueue_row(
+        &mut self,
+        now: Timestamp,
+        row: Row,
+        messages: impl ExactSizeIterator<Item = (C, u32)>,
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+    ) {
+        if !self.rules.is_limited() && self.table.takes(row.first_id) {
+            return self.append(now, &row, messages);
+        }
+        for (message, id) in messages.zip(row.first_id.0..) {
+            let first_id = EntryId(id);
+            self.enqueue_judged(now, &Row { first_id, ..row }, message, out, may_take);
+        }
+    }
+
+    fn enqueue_judged(
+        &mut self,
+        now: Timestamp,
+        alone: &Row,
+        (content, bytes): (C, u32),
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+    ) {
+        let id = alone.first_id;
+        if !self.table.takes(id) {
+            let why = RefusedBecause::IdNotIncreasing;
+            return out.push(Effect::Refused { id, content, why });
+        }
+        match self.admit(now, bytes, out, may_take) {
+            Admission::Taken => {
+                self.append(now, alone, iter::once((content, bytes)));
+                self.enforce_limits(now, out, may_take);
+            }
+            Admission::Refused { dead_letter: dies } => {
+                if dies && self.has_dead_letter_exchange() {
+                    let message = alone.message((content.clone(), bytes), 0, None);
+                    let reason = DeathReason::MaxLength;
+                    out.push(dead_letter(&self.rules, id, message, reason, None));
+                }
+                let why = RefusedBecause::Overflow;
+                out.push(Effect::Refused { id, content, why });
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn append(
+        &mut self,
+        now: Timestamp,
+        row: &Row,
+        messages: impl ExactSizeIterator<Item = (C, u32)>,
+    ) {
+        let expires_at = self.rules.expiry(now, row.expires_at);
+        let level = self.rules.level(row.priority);
+        if row.acquired_count > 0 && self.rules.kind == QueueKind::Classic {
+            self.letters_from = self.letters_from.min(row.first_id);
+        }
+        self.insert(row, messages, level, expires_at);
+    }
+
+    /// Messages become ready, whatever the limits say.
+    #[inline(always)]
+    pub(super) fn insert(
+        &mut self,
+        row: &Row,
+        messages: impl ExactSizeIterator<Item = (C, u32)>,
+        level: u8,
+        expires_at: Option<Timestamp>,
+    ) {
+        let messages = messages.map(|one| row.message(one, level, expires_at));
+        let (first, amount) = self.table.extend(row.first_id, messages);
+        if amount.messages == 0 {
+            return;
+        }
+        self.ready.push_run(level, first, amount.messages);
+        self.amounts.ready.add_all(amount);
+        if expires_at.is_some() {
+            (0..amount.messages).for_each(|later| self.watch_expiry(first.plus(later), expires_at));
+        }
+    }
+}
