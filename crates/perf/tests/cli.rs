@@ -344,6 +344,9 @@ fn a_soak_that_loses_a_confirmed_message_fails_and_names_it() {
         "1",
         "--idle",
         "1",
+        // Its first consumer closes its channel while deliveries are on their way.
+        "--seed",
+        "126031951136238",
         "--json",
     ]);
     assert_eq!(output.status.code(), Some(1));

@@ -17,7 +17,7 @@ use amqp::{
 
 mod store;
 
-use store::{Consumer, FRAME_BYTES_MAX, Message, State, deliver_all, end_connection};
+use store::{Consumer, FRAME_BYTES_MAX, Message, State, deliver_all, end_channels};
 
 /// What goes wrong, counting publishes from 0 over the life of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl StandIn {
                 thread::spawn(move || {
                     // A client that goes away ends its connection here, whichever way.
                     let _ended = Connection::new(number, socket, fault, &state).serve();
-                    end_connection(&state, number);
+                    end_channels(&state, number, 0..=u16::MAX);
                 });
             }
         });
@@ -326,6 +326,8 @@ impl<'a> Connection<'a> {
                 self.say(channel, AMQPClass::Channel(ok));
             }
             AMQPClass::Channel(channel::AMQPMethod::Close(_)) => {
+                // Nothing may be delivered behind the answer.
+                end_channels(self.state, self.number, channel..=channel);
                 let ok = channel::AMQPMethod::CloseOk(channel::CloseOk {});
                 self.say(channel, AMQPClass::Channel(ok));
             }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::net::TcpStream;
+use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use amqp::{BasicDeliver, Content, FrameEncoder, Properties};
@@ -39,21 +40,19 @@ pub(crate) struct State {
     pub(crate) next_tag: u64,
 }
 
-/// Consumers vanish, and what they did not acknowledge comes back in front.
-pub(crate) fn end_connection(state: &Mutex<State>, number: u64) {
+/// These channels of a connection end: their consumers vanish, and what they did not acknowledge comes back in front.
+pub(crate) fn end_channels(state: &Mutex<State>, number: u64, channels: RangeInclusive<u16>) {
     let mut state = state.lock().unwrap();
+    let has_ended = |connection, channel| connection == number && channels.contains(&channel);
     for queue in state.queues.values_mut() {
         queue
             .consumer
-            .take_if(|consumer| consumer.connection == number);
+            .take_if(|consumer| has_ended(consumer.connection, consumer.channel));
     }
-    let returning = state.unacked.split_off(&(number, 0, 0));
-    let mut returning: Vec<_> = returning.into_iter().collect();
-    let others = returning
-        .iter()
-        .position(|((connection, ..), _)| *connection != number);
-    let others = returning.split_off(others.unwrap_or(returning.len()));
-    state.unacked.extend(others);
+    let returning = state.unacked.extract_if(.., |(connection, channel, _), _| {
+        has_ended(*connection, *channel)
+    });
+    let returning: Vec<_> = returning.collect();
     for (_, (name, mut message)) in returning.into_iter().rev() {
         message.redelivered = true;
         if let Some(queue) = state.queues.get_mut(&name) {
@@ -99,7 +98,7 @@ pub(crate) fn deliver_all(state: &mut State) {
                 unacked.insert(key, (name.clone(), message));
             }
         }
-        // A consumer that is gone gets its messages back through `end_connection`.
+        // A consumer that is gone gets its messages back through `end_channels`.
         let _delivered_or_gone = consumer.socket.write_all(&out);
     }
 }
