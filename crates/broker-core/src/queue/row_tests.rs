@@ -29,8 +29,10 @@ enum Call {
         but_every: usize,
         how: Settlement,
     },
-    /// Whatever its state.
+    /// The message that is so many ids back, whatever its state.
     Forget(u64),
+    /// It leaves its line out of turn, and stays in the table.
+    HoldAgain(u64),
     Wait(u64),
 }
 
@@ -50,6 +52,7 @@ fn call() -> impl Strategy<Value = Call> {
         4 => (0u64..2, 0usize..3, 1usize..300, 5usize..200, how)
             .prop_map(|(holder, from, count, but_every, how)| Call::Settle { holder, from, count, but_every, how }),
         1 => (0u64..300).prop_map(Call::Forget),
+        1 => (0u64..300).prop_map(Call::HoldAgain),
         1 => (0u64..20).prop_map(Call::Wait),
     ]
 }
@@ -110,6 +113,10 @@ impl Driver {
             Call::Forget(back) => {
                 let id = EntryId(self.next_id.saturating_sub(back));
                 self.queue.forget(&[id], &mut Vec::new());
+            }
+            Call::HoldAgain(back) => {
+                let id = EntryId(self.next_id.saturating_sub(back));
+                self.queue.hold_again(self.now, HolderId(0), None, &[id]);
             }
             Call::Wait(span_ms) => self.now = self.now + Millis(span_ms),
         }
