@@ -415,6 +415,16 @@ impl StateMachine for QueueGroup {
         }
     }
 
+    /// Not while batches wait for the news of their queue, as after a start: the roll call would tell of acks for messages
+    /// that are not there yet, and they would be delivered again.
+    fn is_complete(&self) -> bool {
+        let has_early = |node: Arc<Node>| {
+            let replication = node.replication.as_ref();
+            replication.is_some_and(|own| own.has_early(self.stream))
+        };
+        !self.node().is_some_and(has_early)
+    }
+
     fn lead(&self) {
         let Some(node) = self.node.upgrade() else {
             return;

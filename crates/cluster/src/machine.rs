@@ -67,6 +67,12 @@ pub trait StateMachine: Send + Sync + 'static {
         let _ = (payload, contexts, answer);
     }
 
+    /// Whether it has taken in all that was applied to it. Until then it does not begin to lead; that is asked again with
+    /// each entry, and five times a second.
+    fn is_complete(&self) -> bool {
+        true
+    }
+
     /// This node leads from here on, and everything before its time is applied. A group of one is
     /// never told: it always leads.
     fn lead(&self) {}

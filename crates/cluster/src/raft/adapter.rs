@@ -60,7 +60,7 @@ impl<M: SnapshotMachine> Shared<M> {
     /// lost its majority decides nothing, for another one may.
     pub(super) fn settle_standing(&self, standing: &mut Standing) {
         let leads = self.leading_term() == Some(standing.own_term) && self.has_lease();
-        if leads == standing.leading {
+        if leads == standing.leading || leads && !self.machine.is_complete() {
             return;
         }
         standing.leading = leads;
