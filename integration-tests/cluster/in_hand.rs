@@ -92,6 +92,24 @@ fn what_was_acknowledged_before_a_channel_of_a_follower_closed_outlives_all_node
     assert_eq!(trio.channel(1).ready("q"), 0);
 }
 
+/// Two of four nodes are no majority for the metadata, while the only member of a group elects itself.
+#[test]
+fn an_ack_counts_though_the_leader_is_back_before_it_knows_the_queue() {
+    let mut nodes = Trio::of_nodes(4, &[]);
+    let spec = QueueSpec::quorum("q").argument("x-quorum-initial-group-size", 1);
+    let (leader, consumer) = consume(&nodes, &spec);
+    let staying = others(leader)[0];
+    consumer.put_all("q", ["acked", "left"]);
+    let held = consumer.expect_deliveries(2);
+    let rest = Vec::from_iter((1..=4).filter(|node| ![leader, staying].contains(node)));
+    rest.iter().for_each(|node| nodes.kill(*node));
+    nodes.kill(leader);
+    consumer.ack(&held[0]);
+    // The close waits until the leader says that the ack is in its log, or for three seconds.
+    nodes.restart_ahead(leader, || consumer.close(), &rest);
+    assert_eq!(nodes.channel(staying).get_soon("q").text(), "left");
+}
+
 #[test]
 fn an_ack_counts_though_the_leader_has_given_the_message_to_another_meanwhile() {
     let trio = Trio::start();

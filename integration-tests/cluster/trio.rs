@@ -203,6 +203,23 @@ impl Trio {
         });
     }
 
+    /// Starts a node that cannot get ready without the others, and those only after something else was done.
+    pub(crate) fn restart_ahead(&mut self, ahead: u64, meanwhile: impl FnOnce(), rest: &[u64]) {
+        let (first, later): (Vec<_>, Vec<_>) = (1..)
+            .zip(&mut self.nodes)
+            .filter(|(number, _)| *number == ahead || rest.contains(number))
+            .partition(|(number, _)| *number == ahead);
+        thread::scope(|scope| {
+            for (_, node) in first {
+                scope.spawn(|| node.restart());
+            }
+            meanwhile();
+            for (_, node) in later {
+                scope.spawn(|| node.restart());
+            }
+        });
+    }
+
     /// Ends all nodes in order, side by side.
     pub(crate) fn terminate(&mut self) {
         self.nodes.iter().for_each(BrokerProcess::send_term);
