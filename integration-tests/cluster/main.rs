@@ -5,6 +5,7 @@ mod across;
 mod backlogs;
 mod clients;
 mod coming_back;
+mod dev_cluster;
 mod faltering;
 mod faults;
 mod handing_over;

@@ -1,9 +1,10 @@
 //! Brokers on this machine for trying things out.
 //!
 //! Knows the program `sluicemq` by its options and its ready line only. The nodes end when this
-//! program ends, however it ends: a shell beside them waits for the end of a pipe.
+//! program ends, however it ends, and their temporary folder goes: a shell beside them waits for
+//! the end of a pipe.
 
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, PipeReader};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -19,8 +20,14 @@ use crate::shell::print;
 /// More brokers than this are no trial any more.
 const NODES_MAX: u16 = 9;
 const PROGRAM: &str = "sluicemq";
-/// Tells the processes whose numbers follow to end once its own input ends.
-const WATCH: &str = "read -r _; kill -TERM \"$@\" 2>/dev/null";
+/// Takes a folder, which may be none, and the numbers of processes. Once its input ends it tells them to end, reads
+/// what they write until the last one has, and removes the folder.
+const WATCH: &str = r#"
+    folder=$1; shift
+    read -r _; kill -TERM "$@"
+    while read -r _; do :; done <&1
+    [ -z "$folder" ] || rm -rf -- "$folder"
+"#;
 
 /// Brokers on this machine.
 #[derive(Debug, Subcommand)]
@@ -74,6 +81,8 @@ impl Cluster {
         // What the nodes know each other by, new each time.
         let secret = new_secret();
         let (news, coming) = mpsc::channel();
+        let no_pipe = |error| Failure::new(SOFTWARE, format!("there is no pipe: {error}"));
+        let (output, written) = io::pipe().map_err(no_pipe)?;
         let mut children = Vec::new();
         for (number, address) in (1..).zip(&addresses) {
             let mut command = self.command(number, &folder.join(format!("node{number}")));
@@ -82,15 +91,18 @@ impl Cluster {
                 .arg(format!("listeners.cluster={address}"));
             command.env("SLUICEMQ__CLUSTER__NODES", members.join(","));
             command.env("SLUICEMQ__CLUSTER__SECRET", &secret);
+            command.stdout(written.try_clone().map_err(no_pipe)?);
             let child = command.spawn().map_err(|error| {
                 Failure::new(UNAVAILABLE, format!("{PROGRAM} does not start: {error}"))
                     .next(format!("put {PROGRAM} beside sluicectl, or into the PATH"))
             })?;
             children.push((number, child));
         }
+        drop(written);
         let ids: Vec<u32> = children.iter().map(|(_, child)| child.id()).collect();
-        // Held until the end: the shell acts when it is dropped, or when this process is gone.
-        let watch = watch(&ids)?;
+        let temporary = self.data_dir.is_none().then_some(folder.as_path());
+        // Held until the end: the shell acts when it is waited for, or when this process is gone.
+        let mut watch = watch(&ids, output, temporary)?;
         for (number, mut child) in children {
             let news = news.clone();
             std::thread::spawn(move || {
@@ -110,11 +122,8 @@ impl Cluster {
                 News::Ended(number, status) => eprintln!("node {number} has ended: {status}"),
             }
         }
-        drop(watch);
-        if self.data_dir.is_none() {
-            // What is left there is of no use to anybody.
-            let _ = std::fs::remove_dir_all(&folder);
-        }
+        // All has been said; a folder that stays is in nobody's way.
+        let _ = watch.wait();
         Ok(())
     }
 
@@ -133,10 +142,7 @@ impl Cluster {
         for setting in usual.iter().chain(&self.settings) {
             command.arg("--set").arg(setting);
         }
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
+        command.stdin(Stdio::null()).stderr(Stdio::piped());
         command
     }
 }
@@ -153,10 +159,10 @@ fn program() -> PathBuf {
 /// Addresses that nobody listens at. All are held at once, so that none comes twice.
 fn free_addresses(count: u16) -> Result<Vec<String>> {
     let bound = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
-    let bound: std::io::Result<Vec<TcpListener>> = bound.collect();
+    let bound: io::Result<Vec<TcpListener>> = bound.collect();
     let addresses = bound.and_then(|bound| {
         let addresses = bound.iter().map(|listener| listener.local_addr());
-        addresses.collect::<std::io::Result<Vec<_>>>()
+        addresses.collect::<io::Result<Vec<_>>>()
     });
     let addresses = addresses
         .map_err(|error| Failure::new(SOFTWARE, format!("there is no free port: {error}")))?;
@@ -164,12 +170,14 @@ fn free_addresses(count: u16) -> Result<Vec<String>> {
 }
 
 /// In a process group of its own, so that an interrupt from the keyboard leaves it its work.
-fn watch(processes: &[u32]) -> Result<Child> {
+/// `output` is what the processes write to: its end tells of theirs, also where nobody reaps them.
+fn watch(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result<Child> {
     Command::new("sh")
         .args(["-c", WATCH, "watch"])
+        .arg(folder.unwrap_or(Path::new("")))
         .args(processes.iter().map(ToString::to_string))
         .stdin(Stdio::piped())
-        .stdout(Stdio::null())
+        .stdout(output)
         .stderr(Stdio::null())
         .process_group(0)
         .spawn()
