@@ -8,7 +8,7 @@ use amqp::{Content, FrameDecoder, FrameKind, Method, Properties};
 use crate::assembler;
 
 /// What follows a method frame.
-pub(crate) struct Row<'a> {
+pub(crate) struct Sequel<'a> {
     decoder: FrameDecoder,
     channel: u16,
     bytes: &'a [u8],
@@ -18,7 +18,7 @@ pub(crate) struct Row<'a> {
     properties: Option<Properties<'a>>,
 }
 
-impl<'a> Row<'a> {
+impl<'a> Sequel<'a> {
     pub(crate) fn new(decoder: FrameDecoder, channel: u16, bytes: &'a [u8]) -> Self {
         Self {
             decoder,

@@ -19,7 +19,7 @@ use crate::client_traits::ClientTraits;
 use crate::ending::{Cause, End, Failure};
 use crate::fault::{MethodId, ProtocolFault};
 use crate::handshake::Tuned;
-use crate::in_a_row::Row;
+use crate::in_a_row::Sequel;
 use crate::options::{AmqpServerOptions, MESSAGE_SIZE_CEILING};
 use crate::outbox::FrameOutbox;
 use crate::reply::{self, Close};
@@ -317,7 +317,7 @@ impl Serving {
             return Ok(Accepted::Cold(method));
         };
         let at = MethodId::of(frame.payload);
-        let mut row = Row::new(self.decoder, number, rest);
+        let mut row = Sequel::new(self.decoder, number, rest);
         let settled = match method {
             Method::BasicPublish(publish) => return self.publish(&frame, &publish, rest),
             Method::BasicAck(ack) => {
@@ -370,7 +370,7 @@ impl Serving {
         let Some(open) = self.channels.touch(frame.channel) else {
             return Ok(DONE);
         };
-        let mut row = Row::new(self.decoder, frame.channel, rest);
+        let mut row = Sequel::new(self.decoder, frame.channel, rest);
         let (method, size_max) = (frame.payload, self.message_size_max);
         let Some(first) = row.first_content(size_max) else {
             open.assembly = Some(Assembly::AwaitHeader(PublishCall::from(call)));
