@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use integration_tests::{Connection, QueueSpec, expect_soon, programs};
 
 fn folders(within: &Path) -> usize {
-    fs::read_dir(within).unwrap().count()
+    fs::read_dir(within).expect("The folder is there.").count()
 }
 
 #[test]
