@@ -1,8 +1,11 @@
 //! No cost grows faster than its load: twice the messages or consumers take about twice the
 //! instructions.
 
-use broker_core::queue::{EntryId, HolderId, ReturnCause, Settlement};
+use broker_core::queue::{
+    Consumer, ConsumerId, EntryId, HolderId, QueueMachine, ReturnCause, Settlement,
+};
 use broker_core::settings::{QueueKind, QueueSettings, QuorumDefaults};
+use broker_core::{ConsumerTag, Timestamp};
 
 use crate::case::Case;
 use crate::counting::counted;
@@ -28,6 +31,20 @@ pub(crate) fn cases() -> Vec<Case> {
             priorities(messages, QueueKind::Quorum);
         }),
         Case::doubled("growth: consumers with prefetch 1", 1_000, many_consumers),
+        Case::doubled(
+            "growth: consumers of one channel come and go",
+            2_000,
+            |consumers| {
+                come_and_go(consumers, false);
+            },
+        ),
+        Case::doubled(
+            "growth: single active consumers come and go",
+            2_000,
+            |consumers| {
+                come_and_go(consumers, true);
+            },
+        ),
     ]
 }
 
@@ -86,6 +103,29 @@ fn many_consumers(consumers: u64) {
         }
     });
     assert_eq!(line.queue.counts().ready, 0);
+}
+
+/// The older half is cancelled, the rest ends with its channel.
+fn come_and_go(consumers: u64, single_active_consumer: bool) {
+    let settings = QueueSettings {
+        single_active_consumer,
+        ..settings(QueueKind::Quorum)
+    };
+    let (now, holder, mut out) = (Timestamp(1), HolderId(1), Vec::new());
+    let mut queue = QueueMachine::<u64>::new(QueueKind::Quorum, &settings, now);
+    counted(&mut || {
+        for number in 0..consumers {
+            let tag = ConsumerTag::new(number.to_string());
+            let consumer = Consumer::new(ConsumerId(number), holder, tag);
+            let added = queue.add_consumer(now, consumer, &mut out);
+            added.expect("a consumer that is not there yet");
+        }
+        for number in 0..consumers / 2 {
+            assert!(queue.remove_consumer(now, ConsumerId(number), &mut out));
+        }
+        queue.detach(now, holder, ReturnCause::ChannelClosed, &mut out);
+    });
+    assert_eq!(queue.counts().consumers, 0);
 }
 
 /// Acks what is held at the moment; each ack is a call of its own, with a dispatch behind it.

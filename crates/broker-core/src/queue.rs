@@ -30,6 +30,7 @@ mod recovery;
 mod rotation;
 mod rules;
 mod settle;
+mod single_active;
 mod table;
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
-//! Who is served: consumers come, pause, go, and one of them may be the only active one.
-
-use std::cmp::Reverse;
+//! Who is served: consumers come, pause and go.
 
 use super::consumer::{Consumer, ConsumerState, ConsumerView, Pause};
-use super::effect::{Effect, Effects, QueueFault, ReturnCause, Settlement};
+use super::effect::{Effects, QueueFault, ReturnCause, Settlement};
 use super::entry::{ConsumerId, HolderId};
 use super::handle::Handle;
 use super::held::HoldList;
@@ -33,6 +31,7 @@ impl<C: Handle> QueueMachine<C> {
         self.had_consumers = true;
         self.last_used = self.last_used.max(now);
         if self.rules.single_active {
+            self.nominate(at);
             self.elect(out);
         } else {
             self.rotation.join(at, &mut self.leases);
@@ -46,9 +45,7 @@ impl<C: Handle> QueueMachine<C> {
         if self.rules.kind == QueueKind::Classic || consumer.no_ack {
             return None;
         }
-        let leases = self.leases.of_holder(consumer.holder);
-        leases.into_iter().find(|at| {
-            let lease = self.leases.get(*at);
+        self.leases.find_left(consumer.holder, |lease| {
             let had_tag = lease
                 .who
                 .as_ref()
@@ -85,7 +82,7 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     /// Most deliveries that the consumer's prefetch lets it hold.
-    fn takes_at_once(&self, consumer: &Consumer) -> u64 {
+    pub(super) fn takes_at_once(&self, consumer: &Consumer) -> u64 {
         match (consumer.prefetch, self.rules.kind) {
             (0, QueueKind::Classic) => NO_LIMIT,
             (0, QueueKind::Quorum) => u64::from(QUORUM_UNLIMITED_PREFETCH),
@@ -103,19 +100,21 @@ impl<C: Handle> QueueMachine<C> {
         } else {
             Pause::NONE
         };
+        let joined = self.leases.next_age();
         Lease {
             holder: consumer.holder,
             holds: HoldList::EMPTY,
             credit,
             byte_credit: self.byte_credit,
             timeout_ms: self.rules.timeout_of(consumer.timeout_ms),
-            joined: self.leases.next_age(),
+            joined,
+            begun: joined,
             priority: consumer.priority,
             paused: consumer.paused.given() | benched,
             consumer: Some(consumer.id),
             who: Some((consumer.id, consumer.tag.clone())),
             no_ack: consumer.no_ack,
-            queued: false,
+            neighbours: None,
             role: Role::Consumer(Box::new(consumer)),
         }
     }
@@ -137,6 +136,12 @@ impl<C: Handle> QueueMachine<C> {
         Some(self.leases.get(self.leases.find(consumer)?).holder)
     }
 
+    /// The consumers of a channel.
+    pub fn consumers_of(&self, holder: HolderId) -> impl Iterator<Item = ConsumerId> {
+        let leases = self.leases.of_holder(holder).into_iter();
+        leases.filter_map(|at| self.leases.get(at).consumer)
+    }
+
     /// The channel is about to be detached: it gets nothing more, whatever others give back before it goes.
     pub fn silence(&mut self, holder: HolderId) {
         for at in self.leases.of_holder(holder) {
@@ -152,7 +157,7 @@ impl<C: Handle> QueueMachine<C> {
         let lease = self.leases.get_mut(at);
         lease.paused = lease.paused.without(why.given());
         self.rotation.join(at, &mut self.leases);
-        self.leases.get(at).queued
+        self.leases.get(at).is_queued()
     }
 
     /// Gives no consumer more while its unsettled deliveries have so many bytes; `None` ends that.
@@ -201,6 +206,7 @@ impl<C: Handle> QueueMachine<C> {
     /// The consumer is none any more. Its lease lives on while it holds something.
     pub(super) fn end_consumer(&mut self, at: u32, by_timeout: bool) {
         self.rotation.leave(at, &mut self.leases);
+        self.withdraw(at);
         self.leases.cancel(at, by_timeout);
     }
 
@@ -261,93 +267,5 @@ impl<C: Handle> QueueMachine<C> {
                 unacked: lease.holds.len(),
             })
         })
-    }
-
-    // --- Single active consumer. ---
-
-    /// A delivery has ended: the single active consumer may step down now.
-    pub(super) fn elect_after_settle(&mut self, out: &mut Effects<C>) {
-        if !self.rules.single_active {
-            return;
-        }
-        let stays = self
-            .active
-            .is_some_and(|at| self.leases.is_consumer(at) && !self.leases.get(at).steps_down());
-        if !stays {
-            self.elect(out);
-        }
-    }
-
-    /// Chooses the single active consumer. Costs a pass over the consumers.
-    // rabbitmq: queues, single active consumer
-    pub(super) fn elect(&mut self, out: &mut Effects<C>) {
-        let current = self.active.filter(|at| self.leases.is_consumer(*at));
-        let Some(at) = current else {
-            let best = self.best_candidate(None);
-            self.activate(best, out);
-            return;
-        };
-        let lease = self.leases.get(at);
-        let (late, idle) = (lease.is_late(), lease.holds.len() == 0);
-        let rival = self.best_candidate(Some(at));
-        let outranked = self.rules.kind == QueueKind::Quorum
-            && rival.is_some_and(|rival| self.leases.get(rival).priority > lease.priority);
-        if !late && !outranked {
-            self.bench(at, false);
-            return;
-        }
-        // The one that steps down finishes what it holds first.
-        self.bench(at, true);
-        if idle && rival.is_some() {
-            self.activate(rival, out);
-        }
-    }
-
-    fn best_candidate(&self, except: Option<u32>) -> Option<u32> {
-        let candidates = self.leases.iter().filter(|(at, lease)| {
-            Some(*at) != except && lease.consumer.is_some() && !lease.is_late()
-        });
-        // rabbitmq: quorum queues prefer who takes most at once, by its prefetch.
-        let credit = |lease: &Lease| match (self.rules.kind, lease.consumer()) {
-            (QueueKind::Quorum, Some(consumer)) => self.takes_at_once(consumer),
-            _ => 0,
-        };
-        let best = candidates
-            .max_by_key(|(_, lease)| (lease.priority, credit(lease), Reverse(lease.joined)));
-        best.map(|(at, _)| at)
-    }
-
-    /// A consumer had messages in hand before this member led: it was the active one, whoever came first since.
-    pub(super) fn keep_active(&mut self, at: u32) {
-        let Some(other) = self.active.filter(|other| *other != at) else {
-            return;
-        };
-        let is_idle = self.leases.get(other).holds.len() == 0;
-        if self.rules.single_active && self.leases.is_consumer(at) && is_idle {
-            self.bench(other, true);
-            self.activate(Some(at), &mut Vec::new());
-        }
-    }
-
-    fn activate(&mut self, at: Option<u32>, out: &mut Effects<C>) {
-        let before = self.active;
-        self.active = at;
-        if let Some(at) = at {
-            self.bench(at, false);
-        }
-        if before != at {
-            let consumer = at.and_then(|at| self.leases.get(at).consumer);
-            out.push(Effect::ActiveConsumer { consumer });
-        }
-    }
-
-    fn bench(&mut self, at: u32, benched: bool) {
-        let lease = self.leases.get_mut(at);
-        if benched {
-            lease.paused |= Pause::BENCHED;
-        } else {
-            lease.paused = lease.paused.without(Pause::BENCHED);
-            self.rotation.join(at, &mut self.leases);
-        }
     }
 }

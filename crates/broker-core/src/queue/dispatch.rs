@@ -278,6 +278,7 @@ impl<C: Handle> QueueMachine<C> {
         if self.leases.len() >= CONSUMERS_PER_QUEUE_MAX {
             return Err(QueueFault::TooManyConsumers);
         }
+        let joined = self.leases.next_age();
         Ok(self.leases.add(Lease {
             holder,
             holds: HoldList::EMPTY,
@@ -285,13 +286,14 @@ impl<C: Handle> QueueMachine<C> {
             credit: NO_LIMIT,
             byte_credit: NO_LIMIT,
             timeout_ms: self.rules.timeout_of(None),
-            joined: 0,
+            joined,
+            begun: joined,
             priority: 0,
             paused: Pause::ENDED,
             consumer: None,
             who: None,
             no_ack: false,
-            queued: false,
+            neighbours: None,
         }))
     }
 }

@@ -2,12 +2,15 @@
 //! deliveries outstanding, and channels that fetched. Each has a lease, found by number, consumer
 //! or holder.
 
+use std::collections::BTreeMap;
+
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::consumer::{Consumer, Pause};
 use super::entry::{ConsumerId, HolderId};
 use super::held::HoldList;
+use super::rotation::Neighbours;
 use crate::names::ConsumerTag;
 
 /// No limit, of credit or of time.
@@ -34,8 +37,10 @@ pub(super) struct Lease {
     /// Size of unsettled deliveries from which on it gets no more.
     pub(super) byte_credit: u64,
     pub(super) timeout_ms: u64,
-    /// Age among consumers; a single active one that steps down is young again.
+    /// Age of its consumer, or of itself if it never had one.
     pub(super) joined: u64,
+    /// Its own age, which is that of its first consumer.
+    pub(super) begun: u64,
     pub(super) priority: i64,
     /// Reasons to give it nothing: those of callers and of the queue.
     pub(super) paused: Pause,
@@ -43,8 +48,8 @@ pub(super) struct Lease {
     /// Who the consumer is, or was; none for fetches.
     pub(super) who: Option<(ConsumerId, ConsumerTag)>,
     pub(super) no_ack: bool,
-    /// Stands in the rotation.
-    pub(super) queued: bool,
+    /// While it stands in the rotation.
+    pub(super) neighbours: Option<Neighbours>,
 }
 
 impl Lease {
@@ -53,6 +58,16 @@ impl Lease {
             Role::Consumer(consumer) => Some(consumer),
             Role::Cancelled { .. } | Role::Fetch => None,
         }
+    }
+
+    /// Whether it stands in the rotation.
+    #[inline]
+    pub(super) fn is_queued(&self) -> bool {
+        self.neighbours.is_some()
+    }
+
+    fn key(&self) -> Key {
+        (self.holder, self.consumer.is_some(), self.begun)
     }
 
     /// Was late; gets nothing more.
@@ -86,19 +101,35 @@ pub(super) struct Leases {
     joined: u64,
 }
 
+/// A lease's holder, whether it has a consumer, and its age: a channel may have thousands of consumers, and has few
+/// leases without one.
+type Key = (HolderId, bool, u64);
+
 /// Who has which slot.
 #[derive(Debug, Default)]
 struct Register {
     free: Vec<u32>,
     by_consumer: FxHashMap<ConsumerId, u32>,
-    by_holder: FxHashMap<HolderId, SmallVec<[u32; 2]>>,
+    by_holder: BTreeMap<Key, u32>,
 }
 
 impl Register {
+    fn enter(&mut self, at: u32, lease: &Lease) {
+        self.by_consumer.extend(lease.consumer.map(|id| (id, at)));
+        self.by_holder.insert(lease.key(), at);
+    }
+
+    fn strike(&mut self, lease: &Lease) {
+        if let Some(id) = lease.consumer {
+            self.by_consumer.remove(&id);
+        }
+        self.by_holder.remove(&lease.key());
+    }
+
     fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.by_consumer.capacity() * size_of::<(ConsumerId, u32)>()
-            + self.by_holder.capacity() * size_of::<(HolderId, SmallVec<[u32; 2]>)>()
+            + self.by_holder.len() * size_of::<(Key, u32)>()
             + self.by_consumer.len() * size_of::<Consumer>()
     }
 }
@@ -123,10 +154,7 @@ impl Leases {
     pub(super) fn add(&mut self, lease: Lease) -> u32 {
         let register = self.register.get_or_insert_default();
         let at = register.free.pop().unwrap_or(self.slots.len() as u32);
-        if let Some(id) = lease.consumer {
-            register.by_consumer.insert(id, at);
-        }
-        register.by_holder.entry(lease.holder).or_default().push(at);
+        register.enter(at, &lease);
         match self.slots.get_mut(at as usize) {
             Some(slot) => *slot = Some(lease),
             None => self.slots.push(Some(lease)),
@@ -136,13 +164,21 @@ impl Leases {
 
     /// A consumer takes the place of one that is gone, with what that holds.
     pub(super) fn renew(&mut self, at: u32, mut lease: Lease) -> u32 {
-        if let (Some(id), Some(register)) = (lease.consumer, &mut self.register) {
-            register.by_consumer.insert(id, at);
-        }
-        let old = self.get_mut(at);
-        lease.holds = std::mem::replace(&mut old.holds, HoldList::EMPTY);
-        *old = lease;
+        self.change(at, |old| {
+            lease.holds = std::mem::replace(&mut old.holds, HoldList::EMPTY);
+            lease.begun = old.begun;
+            *old = lease;
+        });
         at
+    }
+
+    /// Changes what a lease is found by.
+    fn change(&mut self, at: u32, change: impl FnOnce(&mut Lease)) {
+        if let (Some(lease), Some(register)) = (&mut self.slots[at as usize], &mut self.register) {
+            register.strike(lease);
+            change(lease);
+            register.enter(at, lease);
+        }
     }
 
     /// A live lease.
@@ -169,31 +205,37 @@ impl Leases {
         self.register.as_ref()?.by_consumer.get(&consumer).copied()
     }
 
+    /// From the oldest.
     pub(super) fn of_holder(&self, holder: HolderId) -> SmallVec<[u32; 2]> {
-        let register = self.register.as_ref();
-        let leases = register.and_then(|to| to.by_holder.get(&holder));
-        leases.cloned().unwrap_or_default()
+        let all = self.of(holder, false).chain(self.of(holder, true));
+        let mut leases: SmallVec<[u32; 2]> = all.collect();
+        leases.sort_by_key(|at| self.get(*at).begun);
+        leases
+    }
+
+    /// The oldest of a channel's leases without a consumer that is such.
+    pub(super) fn find_left(&self, holder: HolderId, such: impl Fn(&Lease) -> bool) -> Option<u32> {
+        self.of(holder, false).find(|at| such(self.get(*at)))
+    }
+
+    fn of(&self, holder: HolderId, consumers: bool) -> impl Iterator<Item = u32> {
+        let keys = (holder, consumers, 0)..=(holder, consumers, u64::MAX);
+        let found = self.register.as_ref().map(|to| to.by_holder.range(keys));
+        found.into_iter().flatten().map(|(_, at)| *at)
     }
 
     /// What this channel fetches goes here.
     pub(super) fn fetches_of(&self, holder: HolderId) -> Option<u32> {
-        let leases = self.register.as_ref()?.by_holder.get(&holder)?;
-        leases
-            .iter()
-            .copied()
-            .find(|at| matches!(self.get(*at).role, Role::Fetch))
+        self.find_left(holder, |lease| matches!(lease.role, Role::Fetch))
     }
 
     /// The consumer is no longer one; its deliveries stay.
     pub(super) fn cancel(&mut self, at: u32, by_timeout: bool) {
-        let lease = self.get_mut(at);
-        lease.role = Role::Cancelled { by_timeout };
-        lease.paused |= Pause::ENDED;
-        if let Some(consumer) = lease.consumer.take()
-            && let Some(register) = &mut self.register
-        {
-            register.by_consumer.remove(&consumer);
-        }
+        self.change(at, |lease| {
+            lease.role = Role::Cancelled { by_timeout };
+            lease.paused |= Pause::ENDED;
+            lease.consumer = None;
+        });
     }
 
     /// Ends a lease without a consumer or deliveries.
@@ -202,16 +244,11 @@ impl Leases {
         if lease.consumer.is_some() || lease.holds.len() > 0 {
             return;
         }
-        let holder = lease.holder;
+        let key = lease.key();
         self.slots[at as usize] = None;
         let register = self.register.get_or_insert_default();
         register.free.push(at);
-        if let Some(leases) = register.by_holder.get_mut(&holder) {
-            leases.retain(|lease| *lease != at);
-            if leases.is_empty() {
-                register.by_holder.remove(&holder);
-            }
-        }
+        register.by_holder.remove(&key);
         if register.free.len() == self.slots.len() {
             // Nobody is left: the memory goes back.
             *self = Self {

@@ -18,6 +18,7 @@ use super::past::{Past, Pasts};
 use super::ready::Ready;
 use super::rotation::Rotation;
 use super::rules::{OnDeath, Rules};
+use super::single_active::Candidates;
 use super::table::{Place, Table};
 use crate::dead_letter::DeathReason;
 use crate::settings::{QueueKind, QueueSettings};
@@ -43,6 +44,8 @@ pub struct QueueMachine<C: Handle> {
     pub(super) amounts: Amounts,
     /// The single active consumer.
     pub(super) active: Option<u32>,
+    /// Who may become that.
+    pub(super) candidates: Option<Box<Candidates>>,
     /// The earliest moment at which a delivery may be late; a delivery settled since may leave it too early.
     pub(super) late_from: Option<Timestamp>,
     pub(super) last_used: Timestamp,
@@ -78,6 +81,7 @@ impl<C: Handle> QueueMachine<C> {
             expiring: settings.expire_anywhere.then(Box::default),
             amounts: Amounts::default(),
             active: None,
+            candidates: None,
             late_from: None,
             last_used: now,
             late_settles: 0,

@@ -124,7 +124,7 @@ impl<C: Handle> Receivers<'_, C> {
             forget_past(self.pasts, place);
         }
         let has_credit = lease.has_credit();
-        if has_credit && self.rotation.is_alone() {
+        if has_credit && lease.neighbours.is_some_and(|own| own.are_only(at)) {
             return true;
         }
         // rabbitmq: a classic queue notices that a consumer is full when it has the next message for it

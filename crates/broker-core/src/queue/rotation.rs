@@ -2,115 +2,123 @@
 //! priorities first.
 //!
 //! A consumer that is not open when its turn comes leaves the rotation; whoever opens it again
-//! puts it back, at the end.
-
-use std::collections::VecDeque;
+//! puts it back, at the end. Those of one priority are a ring through their leases, so that each
+//! may leave from where it stands.
 
 use super::leases::Leases;
 
+/// Who stands next to a lease in its ring; itself, if it is alone.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Neighbours {
+    ahead: u32,
+    behind: u32,
+}
+
+impl Neighbours {
+    /// Whether the lease that has these is alone.
+    #[inline]
+    pub(super) fn are_only(self, itself: u32) -> bool {
+        self.behind == itself
+    }
+}
+
 #[derive(Debug)]
-struct Turns {
+struct Ring {
     priority: i64,
-    line: VecDeque<u32>,
+    first: u32,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Rotation {
-    /// From the highest priority; none is empty.
-    turns: Vec<Turns>,
+    /// Up to the highest priority.
+    rings: Vec<Ring>,
 }
 
 impl Rotation {
     /// Puts a lease at the end of its priority, if it is open and not there.
     pub(super) fn join(&mut self, at: u32, leases: &mut Leases) {
-        let lease = leases.get_mut(at);
-        if lease.queued || !lease.is_open() {
+        let lease = leases.get(at);
+        if lease.is_queued() || !lease.is_open() {
             return;
         }
-        lease.queued = true;
         let priority = lease.priority;
-        let index = self
-            .turns
-            .partition_point(|turns| turns.priority > priority);
-        if self
-            .turns
-            .get(index)
-            .is_none_or(|turns| turns.priority != priority)
-        {
-            self.turns.insert(
-                index,
-                Turns {
-                    priority,
-                    line: VecDeque::new(),
-                },
-            );
-        }
-        self.turns[index].line.push_back(at);
+        let (ahead, behind) = match self.ring_of(priority) {
+            Ok(index) => {
+                let first = self.rings[index].first;
+                (neighbours(leases, first).ahead, first)
+            }
+            Err(index) => {
+                self.rings.insert(
+                    index,
+                    Ring {
+                        priority,
+                        first: at,
+                    },
+                );
+                (at, at)
+            }
+        };
+        leases.get_mut(at).neighbours = Some(Neighbours { ahead, behind });
+        link(leases, ahead, at);
+        link(leases, at, behind);
     }
 
     /// The lease whose turn it is. It stays first until `turn` or `leave`.
     #[inline]
     pub(super) fn first(&mut self, leases: &mut Leases) -> Option<u32> {
-        match self.turns.first()?.line.front() {
-            Some(at) if leases.get(*at).is_open() => Some(*at),
-            _ => self.first_behind_closed(leases),
-        }
-    }
-
-    fn first_behind_closed(&mut self, leases: &mut Leases) -> Option<u32> {
         loop {
-            let turns = self.turns.first_mut()?;
-            let Some(at) = turns.line.front().copied() else {
-                self.turns.remove(0);
-                continue;
-            };
-            let lease = leases.get_mut(at);
-            if lease.is_open() {
+            let at = self.rings.last()?.first;
+            if leases.get(at).is_open() {
                 return Some(at);
             }
-            lease.queued = false;
-            turns.line.pop_front();
+            self.leave(at, leases);
         }
-    }
-
-    /// Whether nobody else of its priority stands behind the first.
-    #[inline]
-    pub(super) fn is_alone(&self) -> bool {
-        self.turns
-            .first()
-            .is_some_and(|turns| turns.line.len() == 1)
     }
 
     /// The first has had its turn: it goes to the end, or out.
     #[inline]
     pub(super) fn turn(&mut self, stays: bool, leases: &mut Leases) {
-        let Some(turns) = self.turns.first_mut() else {
+        let Some(Ring { first, .. }) = self.rings.last_mut() else {
             return;
         };
-        if stays {
-            if turns.line.len() > 1 {
-                turns.line.rotate_left(1);
-            }
-        } else if let Some(at) = turns.line.pop_front() {
-            leases.get_mut(at).queued = false;
+        let at = *first;
+        *first = neighbours(leases, at).behind;
+        if !stays {
+            self.leave(at, leases);
         }
     }
 
-    /// A lease that ends, wherever it stands.
+    /// Takes a lease out, wherever it stands.
     pub(super) fn leave(&mut self, at: u32, leases: &mut Leases) {
         let lease = leases.get_mut(at);
-        if !lease.queued {
+        let (Some(Neighbours { ahead, behind }), Ok(index)) =
+            (lease.neighbours.take(), self.ring_of(lease.priority))
+        else {
+            return;
+        };
+        if behind == at {
+            self.rings.remove(index);
             return;
         }
-        lease.queued = false;
-        let priority = lease.priority;
-        if let Some(turns) = self
-            .turns
-            .iter_mut()
-            .find(|turns| turns.priority == priority)
-        {
-            turns.line.retain(|queued| *queued != at);
+        link(leases, ahead, behind);
+        if self.rings[index].first == at {
+            self.rings[index].first = behind;
         }
-        self.turns.retain(|turns| !turns.line.is_empty());
     }
+
+    /// Its index, or the one that it would have.
+    fn ring_of(&self, priority: i64) -> Result<usize, usize> {
+        self.rings
+            .binary_search_by_key(&priority, |ring| ring.priority)
+    }
+}
+
+fn neighbours(leases: &mut Leases, at: u32) -> &mut Neighbours {
+    let neighbours = leases.get_mut(at).neighbours.as_mut();
+    neighbours.expect("who stands in a ring has neighbours")
+}
+
+fn link(leases: &mut Leases, ahead: u32, behind: u32) {
+    neighbours(leases, ahead).behind = behind;
+    neighbours(leases, behind).ahead = ahead;
 }

@@ -137,7 +137,7 @@ impl<C: Handle> QueueMachine<C> {
                     return None;
                 }
                 self.holds.remove(&mut lease.holds, hold);
-                if !lease.queued {
+                if !lease.is_queued() {
                     after_release(&mut self.leases, &mut self.rotation, at);
                 }
                 forget_past(&mut self.pasts, place);
@@ -322,7 +322,7 @@ fn after_release(leases: &mut Leases, rotation: &mut Rotation, at: u32) {
     let lease = leases.get(at);
     if lease.consumer().is_none() {
         leases.end_if_idle(at);
-    } else if !lease.queued {
+    } else if !lease.is_queued() {
         rotation.join(at, leases);
     }
 }

@@ -1,0 +1,122 @@
+//! The single active consumer: who it is, and when it makes room for another.
+//!
+//! Knows consumers by their leases; not messages.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::consumer::Pause;
+use super::effect::{Effect, Effects};
+use super::handle::Handle;
+use super::machine::QueueMachine;
+use crate::settings::QueueKind;
+
+/// The greatest is preferred: by priority, by what it takes at once, and who came first.
+type Rank = (i64, u64, Reverse<u64>);
+
+/// The leases of all consumers of such a queue.
+pub(super) type Candidates = BTreeMap<Rank, u32>;
+
+impl<C: Handle> QueueMachine<C> {
+    /// A new consumer may be chosen.
+    pub(super) fn nominate(&mut self, at: u32) {
+        if let Some(rank) = self.rank(at) {
+            self.candidates.get_or_insert_default().insert(rank, at);
+        }
+    }
+
+    /// It is about to end.
+    pub(super) fn withdraw(&mut self, at: u32) {
+        if let (Some(rank), Some(candidates)) = (self.rank(at), &mut self.candidates) {
+            candidates.remove(&rank);
+        }
+    }
+
+    fn rank(&self, at: u32) -> Option<Rank> {
+        let lease = self.leases.get(at);
+        let consumer = lease.consumer()?;
+        // rabbitmq: quorum queues prefer who takes most at once, by its prefetch.
+        let credit = match self.rules.kind {
+            QueueKind::Quorum => self.takes_at_once(consumer),
+            QueueKind::Classic => 0,
+        };
+        Some((lease.priority, credit, Reverse(lease.joined)))
+    }
+
+    /// A delivery has ended: the single active consumer may step down now.
+    pub(super) fn elect_after_settle(&mut self, out: &mut Effects<C>) {
+        if !self.rules.single_active {
+            return;
+        }
+        let stays = self
+            .active
+            .is_some_and(|at| self.leases.is_consumer(at) && !self.leases.get(at).steps_down());
+        if !stays {
+            self.elect(out);
+        }
+    }
+
+    /// Chooses the single active consumer.
+    // rabbitmq: queues, single active consumer
+    pub(super) fn elect(&mut self, out: &mut Effects<C>) {
+        let current = self.active.filter(|at| self.leases.is_consumer(*at));
+        let Some(at) = current else {
+            let best = self.best_candidate(None);
+            self.activate(best, out);
+            return;
+        };
+        let lease = self.leases.get(at);
+        let (late, idle) = (lease.is_late(), lease.holds.len() == 0);
+        let rival = self.best_candidate(Some(at));
+        let outranked = self.rules.kind == QueueKind::Quorum
+            && rival.is_some_and(|rival| self.leases.get(rival).priority > lease.priority);
+        if !late && !outranked {
+            self.bench(at, false);
+            return;
+        }
+        // The one that steps down finishes what it holds first.
+        self.bench(at, true);
+        if idle && rival.is_some() {
+            self.activate(rival, out);
+        }
+    }
+
+    fn best_candidate(&self, except: Option<u32>) -> Option<u32> {
+        let mut candidates = self.candidates.as_ref()?.values().rev().copied();
+        candidates.find(|at| Some(*at) != except && !self.leases.get(*at).is_late())
+    }
+
+    /// A consumer had messages in hand before this member led: it was the active one, whoever came first since.
+    pub(super) fn keep_active(&mut self, at: u32) {
+        let Some(other) = self.active.filter(|other| *other != at) else {
+            return;
+        };
+        let is_idle = self.leases.get(other).holds.len() == 0;
+        if self.rules.single_active && self.leases.is_consumer(at) && is_idle {
+            self.bench(other, true);
+            self.activate(Some(at), &mut Vec::new());
+        }
+    }
+
+    fn activate(&mut self, at: Option<u32>, out: &mut Effects<C>) {
+        let before = self.active;
+        self.active = at;
+        if let Some(at) = at {
+            self.bench(at, false);
+        }
+        if before != at {
+            let consumer = at.and_then(|at| self.leases.get(at).consumer);
+            out.push(Effect::ActiveConsumer { consumer });
+        }
+    }
+
+    fn bench(&mut self, at: u32, benched: bool) {
+        let lease = self.leases.get_mut(at);
+        if benched {
+            lease.paused |= Pause::BENCHED;
+        } else {
+            lease.paused = lease.paused.without(Pause::BENCHED);
+            self.rotation.join(at, &mut self.leases);
+        }
+    }
+}
