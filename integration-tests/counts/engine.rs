@@ -69,6 +69,13 @@ pub(crate) fn cases() -> Vec<Case> {
             },
         ),
         Case::doubled("growth: held publishers", 400, held_publishers),
+        Case::doubled("growth: connections open", 1_000, connections_open),
+        Case::doubled("growth: consuming channels close", 400, channels_close),
+        Case::doubled(
+            "growth: one channel consumes many queues",
+            2_000,
+            many_queues,
+        ),
     ]
 }
 
@@ -87,14 +94,8 @@ fn quorum(rounds: u64, in_rows: bool) {
 fn held_publishers(publishers: u64) {
     let mut node = Node::start();
     let capacity = ("x-capacity-messages", Value::I64(CAPACITY as i64));
-    node.declare(Kind::Transient, vec![capacity]);
-    let mut channels: Vec<Channel> = (0..publishers)
-        .map(|place| {
-            node.session
-                .open_channel(place as u16 + 2)
-                .expect("one more")
-        })
-        .collect();
+    node.declare("q", Kind::Transient, vec![capacity]);
+    let mut channels = node.open_channels(publishers);
     for channel in &mut channels {
         let _within = node.runtime.enter();
         for _ in 0..MESSAGES_PER_PUBLISHER {
@@ -109,6 +110,66 @@ fn held_publishers(publishers: u64) {
         }
     });
     assert_eq!(got, publishers * MESSAGES_PER_PUBLISHER);
+}
+
+fn connections_open(connections: u64) {
+    let node = Node::start();
+    let _within = node.runtime.enter();
+    let mut open = Vec::new();
+    counted(&mut || {
+        open.extend((0..connections).map(|_| connect(&node.broker, node.sink.clone())))
+    });
+}
+
+/// Each has a consumer of the same queue.
+fn channels_close(consumers: u64) {
+    let mut node = Node::start();
+    node.declare("q", Kind::Transient, Vec::new());
+    let mut channels = node.open_channels(consumers);
+    for channel in &mut channels {
+        node.runtime.block_on(consume(channel, "q", false));
+    }
+    counted(&mut || {
+        for channel in channels.drain(..) {
+            node.runtime.block_on(channel.close());
+        }
+    });
+}
+
+/// Each of them delivers once.
+fn many_queues(queues: u64) {
+    let mut node = Node::start();
+    let names = Vec::from_iter((0..queues).map(|number| number.to_string()));
+    for name in &names {
+        node.declare(name, Kind::Transient, Vec::new());
+    }
+    counted(&mut || {
+        for name in &names {
+            node.runtime
+                .block_on(consume(&mut node.channel, name, true));
+            let _within = node.runtime.enter();
+            let publish = Publish {
+                routing_key: name,
+                ..message("")
+            };
+            node.channel.publish(publish).expect("nothing to refuse");
+            node.channel.end_turn();
+        }
+    });
+    node.published = queues;
+    node.wait(false);
+}
+
+async fn consume(channel: &mut Channel, queue: &str, no_ack: bool) {
+    let consume = Consume {
+        queue: QueueName::new(queue),
+        consumer_tag: ConsumerTag::new(queue),
+        no_ack,
+        exclusive: false,
+        arguments: Table::default(),
+    };
+    let tag = channel.consume(consume).await.expect("a new consumer");
+    channel.start_consumer(&tag);
 }
 
 fn message(exchange: &str) -> Publish<'_> {
@@ -171,7 +232,7 @@ struct Node {
     published: u64,
     acked: u64,
     session: Session,
-    _broker: Broker,
+    broker: Broker,
     runtime: Runtime,
     _dir: TempDir,
 }
@@ -194,20 +255,26 @@ impl Node {
             published: 0,
             acked: 0,
             session,
-            _broker: broker,
+            broker,
             runtime,
             _dir: dir,
         }
     }
 
-    fn declare(&mut self, kind: Kind, mut arguments: Vec<(&str, Value)>) {
+    fn open_channels(&self, count: u64) -> Vec<Channel> {
+        let numbers = (2..).take(count as usize);
+        let opened = numbers.map(|number| self.session.open_channel(number));
+        opened.map(|channel| channel.expect("one more")).collect()
+    }
+
+    fn declare(&mut self, name: &str, kind: Kind, mut arguments: Vec<(&str, Value)>) {
         let queue_type = match kind {
             Kind::Quorum => "quorum",
             Kind::Transient | Kind::Durable => "classic",
         };
         arguments.push(("x-queue-type", queue_type.into()));
         let declare = DeclareQueue {
-            queue: QueueName::new("q"),
+            queue: QueueName::new(name),
             passive: false,
             durable: kind != Kind::Transient,
             exclusive: false,
@@ -219,19 +286,9 @@ impl Node {
     }
 
     fn declare_and_consume(&mut self, kind: Kind, no_ack: bool) {
-        self.declare(kind, Vec::new());
-        let consume = Consume {
-            queue: QueueName::new("q"),
-            consumer_tag: ConsumerTag::new("c"),
-            no_ack,
-            exclusive: false,
-            arguments: Table::default(),
-        };
-        let channel = &mut self.channel;
-        self.runtime.block_on(async {
-            let tag = channel.consume(consume).await.expect("a new consumer");
-            channel.start_consumer(&tag);
-        });
+        self.declare("q", kind, Vec::new());
+        self.runtime
+            .block_on(consume(&mut self.channel, "q", no_ack));
     }
 
     /// One turn of publishes, until all of them were delivered and confirmed.

@@ -26,7 +26,7 @@ mod user;
 mod vhost;
 mod vhosts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -87,7 +87,7 @@ pub struct Metadata {
     /// Where each queue is.
     queues: FxHashMap<QueueId, Arc<QueueRecord>>,
     /// The exclusive queues of each connection.
-    owned: FxHashMap<ConnectionId, Vec<QueueId>>,
+    owned: FxHashMap<ConnectionId, BTreeSet<QueueId>>,
     /// How many queues each user has declared that are still there; none is 0.
     declared: FxHashMap<UserName, u64>,
     /// Exchanges of all vhosts.

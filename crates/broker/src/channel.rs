@@ -224,9 +224,8 @@ impl Channel {
         self.holder.end_confirms();
         let ended = {
             let mut channels = session.channels.lock();
-            let open = channels.len();
-            channels.retain(|holder| !Arc::ptr_eq(holder, &self.holder));
-            channels.len() < open
+            let place = channels.binary_search_by_key(&self.holder.id, |holder| holder.id);
+            place.map(|place| channels.remove(place)).is_ok()
         };
         if ended {
             self.node.traffic.channel_closed(&self.holder);

@@ -81,7 +81,7 @@ pub(crate) fn deliver(
         if is_traced && !holder.session.is_guest() {
             copies.extend(out.iter().filter_map(|one| trace(node, holder, queue, one)));
         }
-        if hand_over(queue, holder, run, out, &mut state.traffic) > OUTBOX_MARK {
+        if hand_over(node, queue, holder, run, out, &mut state.traffic) > OUTBOX_MARK {
             pause_until_drained(queue, &mut state.machine, holder, run);
         }
         keep_taken(queue, node, run);
@@ -239,6 +239,7 @@ fn edited_properties(
 /// Gives tags to a run of deliveries of one channel and pushes them, under the channel's lock. Answers the bytes that
 /// wait in its outbox.
 fn hand_over(
+    node: &Node,
     queue: &Queue,
     holder: &Holder,
     run: &[&Delivery<Content>],
@@ -250,7 +251,7 @@ fn hand_over(
         // The channel's end is on its way to this queue and takes these back.
         return 0;
     }
-    deliveries.touch(queue.id);
+    deliveries.touch(node, queue.id);
     let is_guest = holder.session.is_guest();
     let mut had_places = 0;
     let mut traffic = QueueTraffic::default();

@@ -16,12 +16,14 @@ use parking_lot::Mutex;
 
 use crate::flow::hold::HolderFlow;
 use crate::flow::spill::SpillFile;
+use crate::node::Node;
 use crate::observe::partners::Taken;
 use crate::observe::traffic::{ChannelFacts, ChannelTraffic, TrafficCounts};
 use crate::observe::{QueueTraffic, SentView};
 use crate::outbox::Outgoing;
 use crate::session::SessionShared;
 use crate::tenants::in_hand::Share;
+use crate::touched::Touched;
 
 /// Room for settled deliveries that a channel keeps between turns.
 const LEAVING_KEPT: usize = 64;
@@ -52,7 +54,7 @@ pub(crate) struct Deliveries {
     /// The same for what is settled in a transaction, until that ends.
     pub(crate) uncommitted: Vec<Unsettled<QueueId>>,
     /// Queues that deliver here or did; they are told when the channel ends.
-    pub(crate) queues: Vec<QueueId>,
+    pub(crate) queues: Touched,
     pub(crate) open: bool,
     pub(crate) taken: Taken,
     /// Its part in what its user and vhost have in hand, where somebody limits that.
@@ -87,10 +89,8 @@ impl Deliveries {
     }
 
     /// Remembers that this queue may hold something for the channel.
-    pub(crate) fn touch(&mut self, queue: QueueId) {
-        if !self.queues.contains(&queue) {
-            self.queues.push(queue);
-        }
+    pub(crate) fn touch(&mut self, node: &Node, queue: QueueId) {
+        self.queues.add(queue, |queue| node.queue(queue).is_some());
     }
 }
 
@@ -120,7 +120,7 @@ impl Holder {
                 unacked: Unacked::new(),
                 leaving: Vec::new(),
                 uncommitted: Vec::new(),
-                queues: Vec::new(),
+                queues: Touched::default(),
                 open: true,
                 taken: Taken::default(),
                 share: Share::default(),

@@ -56,6 +56,7 @@ mod signals;
 mod standing;
 mod tenants;
 mod timers;
+mod touched;
 mod until;
 mod warming;
 

@@ -419,7 +419,7 @@ impl Node {
     pub(crate) fn silence(&self, session: &SessionShared) {
         let holders = session.channels.lock().clone();
         for holder in &holders {
-            let queues = holder.deliveries.lock().queues.clone();
+            let queues = holder.deliveries.lock().queues.to_vec();
             for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
                 queue.silence(holder.id);
             }
@@ -434,7 +434,7 @@ impl Node {
         let queues = {
             let mut deliveries = holder.deliveries.lock();
             deliveries.open = false;
-            std::mem::take(&mut deliveries.queues)
+            std::mem::take(&mut deliveries.queues).to_vec()
         };
         let queues = queues.into_iter().filter_map(|id| self.queue(id));
         let gone = queues
@@ -491,9 +491,12 @@ impl Node {
         }
     }
 
-    /// Open connections of the vhost, and of the user.
+    /// Open connections of the vhost, and of the user; none where nobody limits them, for all are looked at.
     pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
         let (user, vhost) = (&options.user, &options.vhost);
+        if !self.metadata.read().limits_connections(user, vhost) {
+            return TenantCounts::default();
+        }
         let mut open = self.elsewhere.counts(user, vhost, |open| open.connections);
         for session in &self.sessions {
             open.in_vhost += u64::from(session.options.vhost == *vhost);

@@ -420,10 +420,7 @@ impl Queue {
             machine, effects, ..
         } = &mut *state;
         let removed = machine.remove_consumer(now, consumer, effects);
-        state.tags.remove(&consumer);
-        if let Some(known) = &mut state.consumer_arguments {
-            known.remove(&consumer);
-        }
+        state.forget_consumer(consumer);
         self.run(node, now, &mut state, after);
         if removed && self.is_abandoned(&state) {
             state.ending_since = Some(now);
@@ -448,29 +445,19 @@ impl Queue {
         if state.deleted {
             return;
         }
-        let before = state.machine.counts().consumers;
+        let consumers = Vec::from_iter(state.machine.consumers_of(holder));
         let QueueState {
             machine, effects, ..
         } = &mut *state;
         machine.detach(now, holder, cause, effects);
         state.holders.remove(&holder);
         self.run(node, now, &mut state, after);
-        let QueueState {
-            machine,
-            tags,
-            consumer_arguments,
-            ..
-        } = &mut *state;
-        if machine.counts().consumers < before {
-            let left: Vec<ConsumerId> = machine.consumers().map(|view| view.consumer.id).collect();
-            tags.retain(|id, _| left.contains(id));
-            if let Some(known) = consumer_arguments {
-                known.retain(|id, _| left.contains(id));
-            }
-            if self.is_abandoned(&state) {
-                state.ending_since = Some(now);
-                after.gone = Some(QueueGone::AutoDeleted);
-            }
+        for consumer in &consumers {
+            state.forget_consumer(*consumer);
+        }
+        if !consumers.is_empty() && self.is_abandoned(&state) {
+            state.ending_since = Some(now);
+            after.gone = Some(QueueGone::AutoDeleted);
         }
     }
 
@@ -809,7 +796,7 @@ impl Queue {
                 consumer, holder, ..
             } => {
                 node.remove_attachment(self, consumer);
-                let tag = state.tags.remove(&consumer);
+                let tag = state.forget_consumer(consumer);
                 if let (Some(tag), Some(holder)) = (tag, state.holders.get(&holder)) {
                     holder.consumer_cancelled(&tag);
                 }
@@ -825,6 +812,14 @@ impl Queue {
 }
 
 impl QueueState {
+    /// Drops what is kept of a consumer beside the machine; answers its tag.
+    fn forget_consumer(&mut self, consumer: ConsumerId) -> Option<ConsumerTag> {
+        if let Some(known) = &mut self.consumer_arguments {
+            known.remove(&consumer);
+        }
+        self.tags.remove(&consumer)
+    }
+
     /// Whether the queue was deleted while somebody still had it in hand.
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted

@@ -8,6 +8,7 @@
 mod aftermath;
 mod alarms;
 mod attachment;
+mod attachments;
 mod away;
 mod balance;
 pub(crate) mod calls;
@@ -43,12 +44,10 @@ use cluster::{
     Beginning, JournalDisk, Links, LogFault, LogNotes, NodeId, RaftGroup, RaftTimes, ReplayedLog,
     Secret, TcpOptions, TcpTransport,
 };
-use dashmap::DashMap;
 use parking_lot::Mutex;
 use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
 use tokio::time::Instant;
 
-pub(crate) use self::attachment::Attachment;
 pub(crate) use self::away::{AwayLane, AwayReceipt, message_bytes, refused_places, write_refused};
 pub(crate) use self::calls::{CallError, RemoteGot};
 pub(crate) use self::roll_call::RollCall;
@@ -131,7 +130,7 @@ pub(crate) struct Replication {
     is_starting: AtomicBool,
     metadata: OnceLock<Arc<RaftGroup<MetadataMachine>>>,
     groups: OnceLock<Vec<Arc<RaftGroup<QueueGroup>>>>,
-    pub(crate) attachments: DashMap<ConsumerId, Attachment>,
+    pub(crate) attachments: attachments::Attachments,
     calls: calls::Calls,
     /// With the version of the metadata that they are of.
     demands: Mutex<(u64, group_size::Demands)>,
@@ -192,7 +191,7 @@ impl Replication {
             is_starting: AtomicBool::new(true),
             metadata: OnceLock::new(),
             groups: OnceLock::new(),
-            attachments: DashMap::new(),
+            attachments: attachments::Attachments::default(),
             calls: calls::Calls::default(),
             demands: Mutex::default(),
             aftermath: aftermath::Aftermath::default(),

@@ -93,6 +93,7 @@ pub(crate) struct SessionShared {
     waiting: Mutex<VecDeque<(Arc<Queue>, ConsumerId)>>,
     /// Whether the connection ever declared an exclusive queue.
     pub(crate) owns_exclusive: AtomicBool,
+    /// In the order of their ids.
     pub(crate) channels: Mutex<Vec<Arc<Holder>>>,
     pub(crate) flow: SessionFlow,
     pub(crate) memory: ConnectionMemory,
@@ -304,7 +305,10 @@ impl Session {
         let id = HolderId(self.node.next_id());
         let bounds = self.node.flow.options.bounds;
         let holder = Arc::new(Holder::new(id, number, self.shared.clone(), bounds));
-        self.shared.channels.lock().push(holder.clone());
+        let mut channels = self.shared.channels.lock();
+        let place = channels.partition_point(|other| other.id < id);
+        channels.insert(place, holder.clone());
+        drop(channels);
         self.node.count_in_hand(&holder);
         if !self.shared.is_internal() {
             self.node.traffic.channel_opened();

@@ -58,19 +58,13 @@ impl Node {
 
     /// Those in queues of this node, and those that are attached to a queue elsewhere.
     pub(crate) fn consumers_of(&self, holder: &Holder) -> usize {
-        let queues = holder.deliveries.lock().queues.clone();
+        let queues = holder.deliveries.lock().queues.to_vec();
         let mut consumers = FxHashSet::default();
         for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
-            queue.with_state(|state| {
-                let own = state.machine.consumers();
-                let own = own.filter(|view| view.consumer.holder == holder.id);
-                consumers.extend(own.map(|view| view.consumer.id));
-            });
+            queue.with_state(|state| consumers.extend(state.machine.consumers_of(holder.id)));
         }
         if let Some(replication) = &self.replication {
-            let attached = replication.attachments.iter();
-            let attached = attached.filter(|attachment| attachment.holder.id == holder.id);
-            consumers.extend(attached.map(|attachment| *attachment.key()));
+            consumers.extend(replication.attachments.of_channel(holder));
         }
         consumers.len()
     }

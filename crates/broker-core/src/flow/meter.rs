@@ -70,7 +70,12 @@ impl Meter {
         #[cfg(debug_assertions)]
         {
             let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
-            parts.retain(|part| part.strong_count() > 0);
+            // Seldom: each connection is a part.
+            if parts.len() == parts.capacity() {
+                parts.retain(|part| part.strong_count() > 0);
+                let living = parts.len();
+                parts.reserve(living);
+            }
             parts.push(Arc::downgrade(&child));
         }
         child

@@ -309,14 +309,21 @@ impl Metadata {
     /// Whether somebody limits the consumers of a user or of a vhost, so that they are worth
     /// counting.
     pub fn limits_consumers(&self, user: &UserName, vhost: &VhostName) -> bool {
-        self.user_bound(user, MAX_CONSUMERS).is_some()
-            || self.vhost_bound(vhost, MAX_CONSUMERS).is_some()
+        self.limits(MAX_CONSUMERS, user, vhost)
     }
 
     /// The same for channels.
     pub fn limits_channels(&self, user: &UserName, vhost: &VhostName) -> bool {
-        self.user_bound(user, MAX_CHANNELS).is_some()
-            || self.vhost_bound(vhost, MAX_CHANNELS).is_some()
+        self.limits(MAX_CHANNELS, user, vhost)
+    }
+
+    /// The same for connections.
+    pub fn limits_connections(&self, user: &UserName, vhost: &VhostName) -> bool {
+        self.limits(MAX_CONNECTIONS, user, vhost)
+    }
+
+    fn limits(&self, name: &str, user: &UserName, vhost: &VhostName) -> bool {
+        self.user_bound(user, name).is_some() || self.vhost_bound(vhost, name).is_some()
     }
 
     /// Deliveries that a user may have unsettled, and those in a vhost, each with whose limit it is.

@@ -169,7 +169,7 @@ impl Metadata {
     /// Puts a queue into every index.
     pub(super) fn put_queue(&mut self, record: Arc<QueueRecord>) {
         if let Some(owner) = record.exclusive_owner {
-            self.owned.entry(owner).or_default().push(record.id);
+            self.owned.entry(owner).or_default().insert(record.id);
         }
         if let Some(user) = &record.declared_by {
             *self.declared.entry(user.clone()).or_default() += 1;
@@ -191,7 +191,7 @@ impl Metadata {
             return;
         };
         if let Some(owned) = self.owned.get_mut(&owner) {
-            owned.retain(|queue| *queue != record.id);
+            owned.remove(&record.id);
             if owned.is_empty() {
                 self.owned.remove(&owner);
             }

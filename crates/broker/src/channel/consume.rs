@@ -131,7 +131,7 @@ impl Channel {
             cancel_notify: self.holder.session.cancel_notify,
             paused,
         };
-        self.holder.deliveries.lock().touch(queue.id);
+        self.holder.deliveries.lock().touch(&self.node, queue.id);
         self.holder.session.flow.note_consumes();
         let mut after = After::default();
         self.node
@@ -285,7 +285,7 @@ impl Channel {
         let delivery_tag = match no_ack {
             true => deliveries.unacked.pass().0,
             false => {
-                deliveries.touch(queue.id);
+                deliveries.touch(&self.node, queue.id);
                 deliveries.unacked.push(queue.id, delivery.entry, None).0
             }
         };
@@ -316,7 +316,7 @@ impl Channel {
         } = got;
         let mut deliveries = self.holder.deliveries.lock();
         deliveries.got(queue.id, no_ack, redelivered);
-        deliveries.touch(queue.id);
+        deliveries.touch(&self.node, queue.id);
         let delivery_tag = match no_ack {
             true => deliveries.unacked.pass().0,
             false => deliveries.unacked.push(queue.id, entry, None).0,

@@ -170,7 +170,7 @@ impl Node {
                 Ok(())
             }
             Err(error) => {
-                replication.attachments.remove(&id);
+                replication.attachments.remove(id);
                 Err(error)
             }
         }
@@ -218,15 +218,15 @@ impl Node {
     pub(crate) fn has_attachment(&self, consumer: ConsumerId) -> bool {
         self.replication
             .as_ref()
-            .is_some_and(|replication| replication.attachments.contains_key(&consumer))
+            .is_some_and(|replication| replication.attachments.get(&consumer).is_some())
     }
 
     pub(crate) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
         let Some(replication) = &self.replication else {
             return;
         };
-        let attachment = replication.attachments.remove(&consumer);
-        let at = attachment.and_then(|(_, attachment)| attachment.at);
+        let attachment = replication.attachments.remove(consumer);
+        let at = attachment.and_then(|attachment| attachment.at);
         if let Some(at) = at.filter(|at| *at != replication.me()) {
             self.say_cancel(at, queue, consumer);
         }
@@ -261,12 +261,11 @@ impl Node {
         let Some(replication) = &self.replication else {
             return Vec::new();
         };
-        let mut silenced: Vec<(Arc<Queue>, ConsumerId)> = replication
-            .attachments
-            .iter()
-            .filter(|own| {
-                own.holder.session.id == connection && !own.paused.contains(Pause::WINDOW)
-            })
+        let attachments = &replication.attachments;
+        let consumers = attachments.of_connection(connection).into_iter();
+        let mut silenced: Vec<(Arc<Queue>, ConsumerId)> = consumers
+            .filter_map(|consumer| attachments.get(&consumer))
+            .filter(|own| !own.paused.contains(Pause::WINDOW))
             .map(|own| (own.queue.clone(), *own.key()))
             .collect();
         silenced.retain(|(queue, _)| self.is_away(queue));
@@ -403,9 +402,9 @@ impl Node {
         let Some(replication) = &self.replication else {
             return;
         };
-        replication
-            .attachments
-            .retain(|_, own| own.queue.id != queue.id || own.holder.id != holder);
+        for consumer in replication.attachments.at_queue(queue.id, holder..=holder) {
+            replication.attachments.remove(consumer);
+        }
         if replication.unsent.of(queue.id, holder).is_empty() {
             return;
         }
@@ -452,7 +451,7 @@ impl Node {
         if !counts || !deliveries.open {
             return;
         }
-        deliveries.touch(queue.id);
+        deliveries.touch(self, queue.id);
         let mut traffic = QueueTraffic::default();
         traffic.delivered(no_ack, redelivered);
         deliveries.taken.add(queue.id, traffic);
@@ -509,24 +508,23 @@ impl Node {
         let Some(replication) = &self.replication else {
             return;
         };
-        if let Some((_, own)) = replication.attachments.remove(&consumer) {
+        if let Some(own) = replication.attachments.remove(consumer) {
             own.holder.consumer_cancelled(&own.consumer.tag);
         }
     }
 
     /// The queue is deleted. Its leader says so as well, if it lives and has the consumers.
     pub(crate) fn cancel_attached(&self, queue: QueueId) {
-        self.cancel_all(|own| own.queue.id == queue && own.has_arrived);
-    }
-
-    fn cancel_all(&self, which: impl Fn(&Attachment) -> bool) {
-        let attachments = self
-            .replication
-            .iter()
-            .flat_map(|own| own.attachments.iter());
-        let lost = attachments.filter(|own| which(own)).map(|own| *own.key());
-        for consumer in Vec::from_iter(lost) {
-            self.cancelled(consumer);
+        let Some(Replication { attachments, .. }) = &self.replication else {
+            return;
+        };
+        for consumer in attachments.at_queue(queue, HolderId(0)..=HolderId(u64::MAX)) {
+            if attachments
+                .get(&consumer)
+                .is_some_and(|own| own.has_arrived)
+            {
+                self.cancelled(consumer);
+            }
         }
     }
 
@@ -600,13 +598,21 @@ impl Node {
     /// Ends consumers of queues that went with their only node.
     // rabbitmq: consumers of a classic queue hear basic.cancel when its node goes down
     fn cancel_adrift(&self) {
-        self.cancel_all(|own| {
+        let is_lost = |own: &Attachment| {
             let lives_elsewhere = matches!(own.queue.lane, Lane::Away(_));
             let waited = own
                 .adrift_since
                 .is_some_and(|since| since.elapsed() > ADRIFT_MAX);
             waited && lives_elsewhere && self.is_gone(NodeId(own.queue.home.0))
-        });
+        };
+        let attachments = self
+            .replication
+            .iter()
+            .flat_map(|own| own.attachments.iter());
+        let lost = attachments.filter(|own| is_lost(own)).map(|own| *own.key());
+        for consumer in Vec::from_iter(lost) {
+            self.cancelled(consumer);
+        }
     }
 
     async fn move_attachment(&self, id: ConsumerId) {
@@ -766,8 +772,11 @@ impl Node {
 impl Replication {
     /// Whether every consumer of the channel at the queue is attached to this node.
     fn are_at(&self, node: NodeId, queue: &Queue, holder: HolderId) -> bool {
-        let mut own = self.attachments.iter();
-        own.all(|own| own.queue.id != queue.id || own.holder.id != holder || own.is_at(node))
+        let consumers = self.attachments.at_queue(queue.id, holder..=holder);
+        let mut own = consumers
+            .iter()
+            .filter_map(|consumer| self.attachments.get(consumer));
+        own.all(|own| own.is_at(node))
     }
 
     /// Whether settles in queues like these wait to be said.

@@ -3,6 +3,7 @@
 //! A channel of another node is a guest here: a holder whose outbox leads to its node. Deliveries
 //! carry the entry's number in place of a delivery tag, which the channel's own node gives.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -635,7 +636,7 @@ impl Service for Node {
         replication.told.forget(node);
         self.flow.alarms.set_elsewhere(node.0, false, false);
         replication.hearsay.forget(node);
-        let gone: Vec<HolderId> = replication
+        let gone: BTreeSet<HolderId> = replication
             .inward
             .holders
             .iter()
@@ -646,10 +647,12 @@ impl Service for Node {
             return;
         }
         for queue in self.all_queues() {
-            for holder in &gone {
-                if queue.with_state(|state| state.holders.contains_key(holder)) {
-                    self.end_guest(&queue, *holder, ReturnCause::NodeDown);
-                }
+            let own: BTreeSet<HolderId> = queue.with_state(|state| {
+                let holders = state.holders.keys().copied();
+                holders.filter(|holder| gone.contains(holder)).collect()
+            });
+            for holder in own {
+                self.end_guest(&queue, holder, ReturnCause::NodeDown);
             }
         }
         for holder in gone {
