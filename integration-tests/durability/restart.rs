@@ -365,7 +365,8 @@ fn a_second_broker_on_the_same_data_is_refused() {
             "expected a refusal; came {refusal:?}"
         );
         let said = String::from_utf8_lossy(&refusal.stderr);
-        assert!(!said.contains("panicked"), "{said}");
+        let has_panicked = said.contains("panicked") || said.contains("broke off");
+        assert!(!has_panicked, "{said}");
         channel.put_all("mine", ["still served"]);
     });
 }

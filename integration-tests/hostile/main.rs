@@ -86,7 +86,8 @@ fn withstands(attack: fn(SocketAddr, &mut SmallRng)) {
              connections; came {grown} on top of {before}"
         );
         let said = broker.stderr_tail();
-        assert!(!said.contains("panicked"), "the broker panicked:\n{said}");
+        // The words of the broker's panic hook.
+        assert!(!said.contains("broke off"), "the broker panicked:\n{said}");
     });
 }
 

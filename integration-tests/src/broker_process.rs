@@ -1,29 +1,27 @@
 //! A broker of this workspace as a child process, on free ports and a data directory of its own.
 //! Knows the program's options and its ready line; ends only the process that it started.
 
-use std::collections::VecDeque;
 use std::env;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStderr, Command, ExitStatus, Output, Stdio};
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use tempfile::TempDir;
 
+use crate::broker_log::BrokerLog;
+
 /// How long a broker may take to say that it is ready, recovery of a large journal included.
 const READY_WITHIN: Duration = Duration::from_secs(60);
+/// How long after a look for the ready line the next is taken.
+const READY_LOOK_AGAIN: Duration = Duration::from_millis(2);
 /// How long a broker may take to end after TERM.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
 /// When set, the data directory of a failed test is left for looking into.
 const KEEP_DATA: &str = "SLUICEMQ_TEST_KEEP_DATA";
-/// Lines of standard error kept for failure messages.
-const STDERR_LINES_MAX: usize = 200;
 /// Name of a file of settings.
 const SETTINGS_FILE: &str = "broker.yaml";
 /// What every broker under test is told: free ports of the loopback address, and to say only what
@@ -47,7 +45,7 @@ pub struct BrokerProcess {
     environment: Vec<(String, String)>,
     data_dir: TempDir,
     running: Option<Running>,
-    stderr: Arc<Mutex<VecDeque<String>>>,
+    stderr: BrokerLog,
 }
 
 #[derive(Debug)]
@@ -156,7 +154,7 @@ impl BrokerProcess {
             once: Vec::new(),
             data_dir: data_dir.expect("The temporary folder must take a data directory."),
             running: None,
-            stderr: Arc::default(),
+            stderr: BrokerLog::new(),
         };
         broker.restart();
         broker
@@ -182,13 +180,14 @@ impl BrokerProcess {
             self.running.is_none(),
             "the broker runs; end it before starting it again"
         );
+        let start_at = self.stderr.end();
         let mut child = self
             .command()
+            .stderr(self.stderr.writer())
             .spawn()
             .expect("The broker's binary must start.");
-        let stderr = child.stderr.take().expect("Standard error is piped.");
         let watch = watch(child.id(), self.data_dir.path());
-        match self.await_ready(stderr) {
+        match self.await_ready(&mut child, start_at) {
             Some(ready) => {
                 self.running = Some(Running {
                     child,
@@ -246,33 +245,24 @@ impl BrokerProcess {
         }
         let environment = self.environment.iter().map(|(name, value)| (name, value));
         command.envs(environment).current_dir(self.data_dir.path());
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
+        command.stdin(Stdio::null()).stdout(Stdio::null());
         command
     }
 
-    /// Reads standard error until the ready line, then leaves a thread reading on.
-    fn await_ready(&self, stderr: ChildStderr) -> Option<ReadyLine> {
-        let (sender, receiver) = mpsc::channel();
-        let lines = Arc::clone(&self.stderr);
-        std::thread::spawn(move || {
-            for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                if let Some(ready) = ReadyLine::parse(&line) {
-                    // Nobody listens any more when the wait is over.
-                    let _ = sender.send(ready);
-                }
-                let mut lines = lines
-                    .lock()
-                    .expect("No test panics while it holds the lines.");
-                if lines.len() == STDERR_LINES_MAX {
-                    lines.pop_front();
-                }
-                lines.push_back(line);
+    /// The ready line behind this octet of the log; none when the broker ends or takes too long.
+    fn await_ready(&self, child: &mut Child, start_at: u64) -> Option<ReadyLine> {
+        let deadline = Instant::now() + READY_WITHIN;
+        loop {
+            // Asked first: a broker may say that it is ready and end.
+            let runs = matches!(child.try_wait(), Ok(None));
+            let said = self.stderr.since(start_at);
+            let whole_lines = said.rsplit_once('\n').map_or("", |(whole, _)| whole);
+            let ready = whole_lines.lines().find_map(ReadyLine::parse);
+            if ready.is_some() || !runs || Instant::now() > deadline {
+                return ready;
             }
-        });
-        receiver.recv_timeout(READY_WITHIN).ok()
+            std::thread::sleep(READY_LOOK_AGAIN);
+        }
     }
 
     /// Where AMQP is served.
@@ -298,6 +288,7 @@ impl BrokerProcess {
     pub fn second_start(&self) -> Output {
         let mut second = self
             .command()
+            .stderr(Stdio::piped())
             .spawn()
             .expect("The broker's binary must start.");
         let deadline = Instant::now() + ENDS_WITHIN;
@@ -446,13 +437,9 @@ impl BrokerProcess {
         disk_bytes(self.data_dir.path())
     }
 
-    /// The last lines of standard error.
+    /// The last lines of standard error, up to all that the broker has written by now.
     pub fn stderr_tail(&self) -> String {
-        let lines = self
-            .stderr
-            .lock()
-            .expect("No test panics while it holds the lines.");
-        Vec::from(lines.clone()).join("\n")
+        self.stderr.tail()
     }
 
     #[track_caller]
