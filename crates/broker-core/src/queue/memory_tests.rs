@@ -57,11 +57,11 @@ fn an_idle_queue_takes_less_than_a_kibibyte() {
 }
 
 #[test]
-fn a_message_that_waits_takes_24_bytes_and_an_unacked_one_96() {
+fn a_message_that_waits_takes_17_bytes_and_an_unacked_one_96() {
     let mut queue = queue(QueueKind::Classic);
     fill(&mut queue, 0..MANY);
     let ready_bytes = queue.memory_bytes() as u64 / MANY;
-    assert!(ready_bytes <= 24, "{ready_bytes}");
+    assert!(ready_bytes <= 17, "{ready_bytes}");
     consume(&mut queue);
     assert_eq!(deliver_all(&mut queue).len() as u64, MANY);
     let unacked_bytes = queue.memory_bytes() as u64 / MANY;
@@ -180,13 +180,13 @@ fn messages_that_move_to_the_disk_are_put_down_and_come_back_as_they_were() {
         assert_eq!(before, Some(Somewhere::InMemory(Box::new(id))));
     }
     // Half of them with an expiry beside them.
-    assert!(queue.memory_bytes() as u64 / MANY <= 24 + 8 + 1);
+    assert!(queue.memory_bytes() as u64 / MANY <= 16 + 8 + 1);
     // They move once more while they are put down.
     for id in (1..=MANY).step_by(3) {
         let before = queue.moved(EntryId(id), Somewhere::OnDisk(id * 4));
         assert_eq!(before, Some(Somewhere::OnDisk(id * 3)));
     }
-    assert!(queue.memory_bytes() as u64 / MANY <= 24 + 8 + 1);
+    assert!(queue.memory_bytes() as u64 / MANY <= 16 + 8 + 1);
     let views: Vec<_> = queue.live_from(EntryId(0)).collect();
     assert_eq!(views.len() as u64, MANY);
     for view in views {

@@ -6,6 +6,7 @@
 //! delivery.
 
 mod chunk;
+mod ids;
 mod resting;
 mod stretch;
 #[cfg(test)]

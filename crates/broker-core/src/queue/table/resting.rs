@@ -1,5 +1,5 @@
 //! A full chunk of messages that wait and that nothing has happened to: what they share is kept once,
-//! and each keeps only its id, its size and its handle put down.
+//! and each keeps only its size and its handle put down.
 
 use std::borrow::Cow;
 
@@ -8,11 +8,11 @@ use super::super::entry::EntryId;
 use super::super::handle::Handle;
 use super::super::message::{Message, State};
 use super::chunk::Cell;
+use super::ids::Ids;
 use crate::time::Timestamp;
 
 #[derive(Debug)]
 struct Rest<R> {
-    id: EntryId,
     handle: R,
     bytes: u32,
 }
@@ -21,6 +21,7 @@ struct Rest<R> {
 #[derive(Debug)]
 pub(super) struct Resting<C: Handle> {
     cells: Box<[Rest<C::AtRest>]>,
+    ids: Ids,
     level: u8,
     persistent: bool,
     /// When each of them expires, if any does.
@@ -45,7 +46,6 @@ impl<C: Handle> Resting<C> {
             }
             expires |= message.expires_at().is_some();
             resting.push(Rest {
-                id: cell.id,
                 handle: message.content.at_rest()?,
                 bytes: message.bytes,
             });
@@ -53,6 +53,7 @@ impl<C: Handle> Resting<C> {
         let expiries = || cells.iter().map(|cell| cell.message.as_ref()?.expires_at());
         Some(Self {
             cells: resting.into_boxed_slice(),
+            ids: Ids::of(cells.iter().map(|cell| cell.id)),
             level: first.level,
             persistent: first.persistent,
             expire_at: expires.then(|| expiries().collect()),
@@ -65,9 +66,14 @@ impl<C: Handle> Resting<C> {
         persistent: bool,
         messages: impl Iterator<Item = (EntryId, C::AtRest, u32)>,
     ) -> Self {
-        let cells = messages.map(|(id, handle, bytes)| Rest { id, handle, bytes });
+        let mut cells = Vec::with_capacity(messages.size_hint().0);
+        let ids = Ids::of(messages.map(|(id, handle, bytes)| {
+            cells.push(Rest { handle, bytes });
+            id
+        }));
         Self {
-            cells: cells.collect(),
+            cells: cells.into_boxed_slice(),
+            ids,
             level,
             persistent,
             expire_at: None,
@@ -83,15 +89,14 @@ impl<C: Handle> Resting<C> {
     }
 
     pub(super) fn last_id(&self) -> Option<EntryId> {
-        self.cells.last().map(|rest| rest.id)
+        self.ids.at(self.cells.len().checked_sub(1)?)
     }
 
     /// Takes all messages up again.
     pub(super) fn into_cells(self) -> Vec<Cell<C>> {
-        let cells = (0..self.cells.len()).filter_map(|slot| {
-            let (id, message) = self.at(slot)?;
-            let message = Some(message.into_owned());
-            Some(Cell { id, message })
+        let cells = self.ids.iter().enumerate().map(|(slot, id)| Cell {
+            id,
+            message: self.message(slot),
         });
         cells.collect()
     }
@@ -101,20 +106,24 @@ impl<C: Handle> Resting<C> {
     }
 
     pub(super) fn id_at(&self, slot: usize) -> Option<EntryId> {
-        self.cells.get(slot).map(|rest| rest.id)
+        self.ids.at(slot)
     }
 
     pub(super) fn slot_of(&self, id: EntryId) -> Option<usize> {
-        self.cells.binary_search_by_key(&id, |rest| rest.id).ok()
+        self.ids.slot_of(id)
     }
 
     pub(super) fn at(&self, slot: usize) -> Option<(EntryId, Cow<'_, Message<C>>)> {
+        Some((self.ids.at(slot)?, Cow::Owned(self.message(slot)?)))
+    }
+
+    fn message(&self, slot: usize) -> Option<Message<C>> {
         let rest = self.cells.get(slot)?;
         let expires_at = self.expire_at.as_ref().and_then(|all| all[slot]);
         let content = C::taken_up(rest.handle);
         let mut message = Message::new(content, rest.bytes, self.level, expires_at);
         message.persistent = self.persistent;
-        Some((rest.id, Cow::Owned(message)))
+        Some(message)
     }
 
     /// Replaces what a handle was put down to, and answers that.
@@ -125,6 +134,7 @@ impl<C: Handle> Resting<C> {
 
     pub(super) fn memory_bytes(&self) -> usize {
         let expiries = self.expire_at.as_ref().map_or(0, |all| all.len());
-        size_of_val(&self.cells[..]) + expiries * size_of::<Option<Timestamp>>()
+        let expiries_bytes = expiries * size_of::<Option<Timestamp>>();
+        size_of_val(&self.cells[..]) + self.ids.memory_bytes() + expiries_bytes
     }
 }
