@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 
 use broker_core::metadata::{
     ConnectionId, MetadataChange, MetadataEvent, Outcome, QueueGone, QueueId, QueueRecord,
-    TenantCounts,
 };
 use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
 use broker_core::refusal::Tenant;
@@ -47,7 +46,7 @@ use crate::queue::{After, Lane, Queue};
 use crate::recovery;
 use crate::replication::{AwayLane, Replication};
 use crate::replies::Replies;
-use crate::session::{SessionOptions, SessionShared};
+use crate::session::SessionShared;
 use crate::signals::Signal;
 use crate::tenants::elsewhere::Elsewhere;
 use crate::tenants::in_hand::InHandLimits;
@@ -489,20 +488,6 @@ impl Node {
             });
             self.detach_now(holder, ReturnCause::Timeout);
         }
-    }
-
-    /// Open connections of the vhost, and of the user; none where nobody limits them, for all are looked at.
-    pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
-        let (user, vhost) = (&options.user, &options.vhost);
-        if !self.metadata.read().limits_connections(user, vhost) {
-            return TenantCounts::default();
-        }
-        let mut open = self.elsewhere.counts(user, vhost, |open| open.connections);
-        for session in &self.sessions {
-            open.in_vhost += u64::from(session.options.vhost == *vhost);
-            open.by_user += u64::from(session.options.user == *user);
-        }
-        open
     }
 
     /// Deletes the exclusive queues of a connection that ends.

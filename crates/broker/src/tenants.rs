@@ -23,19 +23,30 @@ use crate::broker::Broker;
 use crate::clock;
 use crate::holder::Holder;
 use crate::node::Node;
-use crate::session::SessionShared;
+use crate::session::{SessionOptions, SessionShared};
 
 /// Longest wait of a connection that comes too soon; later ones are refused.
 const CONNECTION_WAIT_MS_MAX: u64 = 5_000;
 
 impl Node {
+    /// Open connections of the vhost, and of the user; none where nobody limits them, for all are looked at.
+    pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
+        let (user, vhost) = (&options.user, &options.vhost);
+        if !self.metadata.read().limits_connections(user, vhost) {
+            return TenantCounts::default();
+        }
+        let mut open = self.tenant_counts(options, |_| 1);
+        open += self.elsewhere.counts(user, vhost, |open| open.connections);
+        open
+    }
+
     /// Whether the session may open one more channel.
     pub(crate) fn check_channel_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
         if !self.metadata.read().limits_channels(user, vhost) {
             return Ok(());
         }
-        let mut open = self.tenant_counts(session, |other| other.channels.lock().len());
+        let mut open = self.tenant_counts(&session.options, |other| other.channels.lock().len());
         open += self.elsewhere.counts(user, vhost, |open| open.channels);
         self.metadata.read().check_channel(user, vhost, open)
     }
@@ -46,7 +57,8 @@ impl Node {
         if !self.metadata.read().limits_consumers(user, vhost) {
             return Ok(());
         }
-        let mut running = self.tenant_counts(session, |other| self.consumers_of_session(other));
+        let mut running =
+            self.tenant_counts(&session.options, |other| self.consumers_of_session(other));
         running += self.elsewhere.counts(user, vhost, |open| open.consumers);
         self.metadata.read().check_consumer(user, vhost, running)
     }
@@ -72,13 +84,13 @@ impl Node {
     /// Sums up what the sessions of a session's user, and those in its vhost, have.
     fn tenant_counts(
         &self,
-        session: &SessionShared,
+        of: &SessionOptions,
         count: impl Fn(&SessionShared) -> usize,
     ) -> TenantCounts {
         let mut counts = TenantCounts::default();
         for other in &self.sessions {
-            let is_users = other.options.user == session.options.user;
-            let is_vhosts = other.options.vhost == session.options.vhost;
+            let is_users = other.options.user == of.user;
+            let is_vhosts = other.options.vhost == of.vhost;
             if is_users || is_vhosts {
                 let has = count(other.value()) as u64;
                 counts.by_user += if is_users { has } else { 0 };

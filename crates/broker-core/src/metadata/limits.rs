@@ -323,7 +323,7 @@ impl Metadata {
     }
 
     fn limits(&self, name: &str, user: &UserName, vhost: &VhostName) -> bool {
-        self.user_bound(user, name).is_some() || self.vhost_bound(vhost, name).is_some()
+        self.tenant_bounds(name, user, vhost).next().is_some()
     }
 
     /// Deliveries that a user may have unsettled, and those in a vhost, each with whose limit it is.
