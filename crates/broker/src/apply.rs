@@ -227,6 +227,8 @@ impl QueueGroup {
                 return contents;
             }
         };
+        let is_replicated =
+            group_of(self.stream).is_some_and(|group| node.replicates(Lane::Group(group)));
         while let Some(command) = commands.next() {
             match command {
                 Ok(Command::Publish {
@@ -241,7 +243,10 @@ impl QueueGroup {
                 Ok(Command::HandedOut { queue, up_to_index }) => {
                     node.files
                         .note(entry.at, self.stream, entry.index, QueueId(queue));
-                    contents.marks.push((QueueId(queue), up_to_index));
+                    // Elsewhere a mark counts from the moment that it is staged.
+                    if is_replicated {
+                        contents.marks.push((QueueId(queue), up_to_index));
+                    }
                 }
                 Ok(Command::Forget { queue, .. } | Command::Returned { queue, .. }) => {
                     node.files
@@ -294,10 +299,7 @@ impl StateMachine for QueueGroup {
             marks,
         } = self.read(&node, &entry, origin::messages(&origins));
         for (queue, up_to_index) in marks {
-            if let Some(queue) = node
-                .queue(queue)
-                .filter(|queue| node.replicates(queue.lane))
-            {
+            if let Some(queue) = node.queue(queue) {
                 queue.marked(&node, up_to_index);
             }
         }

@@ -1,10 +1,11 @@
 //! What each journal file in use holds: which queues have commands in it, and how far each
 //! stream's log goes in it. Kept from the time a batch is applied until its file is recycled.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use broker_core::metadata::QueueId;
 use parking_lot::Mutex;
+use rustc_hash::FxHashSet;
 use storage::{FileId, Position, StoreId, StreamId};
 
 use crate::replication::stream_of_control;
@@ -28,7 +29,7 @@ struct FlushedUpTo {
 
 #[derive(Debug, Default)]
 struct Notes {
-    stores: BTreeSet<u64>,
+    stores: FxHashSet<u64>,
     /// First and last index of each stream in the file.
     indexes: BTreeMap<StreamId, (u64, u64)>,
 }
@@ -68,13 +69,13 @@ impl Files {
     /// Of the queues with commands in the file, the one that was declared last.
     pub(crate) fn newest_queue(&self, file: FileId) -> Option<QueueId> {
         let notes = self.notes.lock();
-        let mut stores = notes.get(&file)?.stores.iter().copied().map(StoreId);
-        let queue =
-            stores.rfind(|store| *store != METADATA_STORE && stream_of_control(*store).is_none());
-        queue.map(|store| QueueId(store.0))
+        let stores = notes.get(&file)?.stores.iter().copied().map(StoreId);
+        let queues =
+            stores.filter(|store| *store != METADATA_STORE && stream_of_control(*store).is_none());
+        queues.map(|store| QueueId(store.0)).max()
     }
 
-    /// The file is being flushed: the stores with commands in it.
+    /// The file is being flushed: the stores with commands in it, by their numbers.
     pub(crate) fn flushing(&self, file: FileId) -> Vec<StoreId> {
         let notes = self.notes.lock();
         let Some(notes) = notes.get(&file) else {
@@ -85,7 +86,9 @@ impl Files {
             let flushed = flushing.indexes.entry(*stream).or_default();
             *flushed = (*flushed).max(*last);
         }
-        notes.stores.iter().copied().map(StoreId).collect()
+        let mut stores = Vec::from_iter(notes.stores.iter().copied().map(StoreId));
+        stores.sort_unstable_by_key(|store| store.0);
+        stores
     }
 
     /// The last index of the stream in the files flushed so far, the current one included.
