@@ -183,6 +183,15 @@ impl ChannelTable {
         }
     }
 
+    /// All that are open give memory back.
+    pub(crate) fn rest(&mut self) {
+        for slot in self.slots.values_mut() {
+            if let Slot::Open(open) = slot {
+                open.channel.rest();
+            }
+        }
+    }
+
     /// Remembers that the channel has work to finish at the end of the turn, and answers it.
     pub(crate) fn touch(&mut self, number: u16) -> Option<&mut OpenChannel> {
         match self.slots.get_mut(&number) {

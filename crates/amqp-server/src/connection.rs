@@ -411,7 +411,9 @@ impl<R: AsyncRead + Unpin> Running<R> {
     fn tick(&mut self, gate: Gate) -> Result<(), End> {
         // A client that was told to stop may stop its heartbeats as well.
         let reading = gate == Gate::Open && !self.serving.is_blocked();
-        self.input.rest_if_quiet();
+        if self.input.rest_if_quiet() {
+            self.serving.rest();
+        }
         match self.watch.check(reading) {
             Pulse::Dead => Err(End::Dropped("client missed its heartbeats".into())),
             Pulse::Alive => Ok(()),

@@ -104,11 +104,13 @@ impl Input {
         Ok(count)
     }
 
-    /// Called once in a while: whoever says next to nothing needs no memory.
-    pub(crate) fn rest_if_quiet(&mut self) {
-        if std::mem::take(&mut self.recent_bytes) <= QUIET_BYTES {
+    /// Called once in a while: whoever says next to nothing needs no memory. Answers whether the peer is quiet.
+    pub(crate) fn rest_if_quiet(&mut self) -> bool {
+        let is_quiet = std::mem::take(&mut self.recent_bytes) <= QUIET_BYTES;
+        if is_quiet {
             self.rest();
         }
+        is_quiet
     }
 
     /// Gives memory back.

@@ -178,6 +178,11 @@ impl Serving {
         self.channels.end_turn();
     }
 
+    /// The client is quiet: its channels give memory back.
+    pub(crate) fn rest(&mut self) {
+        self.channels.rest();
+    }
+
     /// Carries a failure out: closes the channel, or answers how the connection ends.
     pub(crate) async fn fail(&mut self, channel: u16, failure: Failure) -> Result<(), End> {
         let Failure { cause, at } = failure;
@@ -317,13 +322,13 @@ impl Serving {
             return Ok(Accepted::Cold(method));
         };
         let at = MethodId::of(frame.payload);
-        let mut row = Sequel::new(self.decoder, number, rest);
+        let mut sequel = Sequel::new(self.decoder, number, rest);
         let settled = match method {
             Method::BasicPublish(publish) => return self.publish(&frame, &publish, rest),
             Method::BasicAck(ack) => {
                 let first = iter::once((ack.delivery_tag, ack.multiple));
                 open.channel
-                    .ack_each(first.chain(iter::from_fn(|| row.ack())))
+                    .ack_each(first.chain(iter::from_fn(|| sequel.ack())))
             }
             Method::BasicNack(nack) => {
                 open.channel
@@ -333,7 +338,9 @@ impl Serving {
             method => return Ok(Accepted::Cold(method)),
         };
         settled.map_err(|refusal| Cause::from(refusal).at(at))?;
-        Ok(Accepted::Done { taken: row.taken })
+        Ok(Accepted::Done {
+            taken: sequel.taken,
+        })
     }
 
     /// Takes a method whose names are no UTF-8, which only a publish may have.
@@ -370,9 +377,9 @@ impl Serving {
         let Some(open) = self.channels.touch(frame.channel) else {
             return Ok(DONE);
         };
-        let mut row = Sequel::new(self.decoder, frame.channel, rest);
+        let mut sequel = Sequel::new(self.decoder, frame.channel, rest);
         let (method, size_max) = (frame.payload, self.message_size_max);
-        let Some(first) = row.first_content(size_max) else {
+        let Some(first) = sequel.first_content(size_max) else {
             open.assembly = Some(Assembly::AwaitHeader(PublishCall::from(call)));
             return Ok(DONE);
         };
@@ -393,13 +400,15 @@ impl Serving {
                 if self.session.pause().is_some() {
                     return None;
                 }
-                let content = row.next_content(method, size_max)?;
+                let content = sequel.next_content(method, size_max)?;
                 self.publishes += 1;
                 Some(content)
             },
         );
         taken.map_err(refused_publish)?;
-        Ok(Accepted::Done { taken: row.taken })
+        Ok(Accepted::Done {
+            taken: sequel.taken,
+        })
     }
 
     /// Takes a content header or body frame on channel ≥ 1.

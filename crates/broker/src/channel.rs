@@ -152,6 +152,14 @@ impl Channel {
         }
     }
 
+    /// Ends the turn and gives back the room that turns have needed. For a client that has become quiet.
+    pub fn rest(&mut self) {
+        self.end_turn();
+        self.inline = InlineTurn::default();
+        self.settles = Vec::new();
+        self.resolved = Resolved::new();
+    }
+
     /// Sends the confirms that this turn's calls have settled.
     fn send_due_confirms(&mut self) {
         if std::mem::take(&mut self.confirms_due) {

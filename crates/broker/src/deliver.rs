@@ -59,12 +59,13 @@ pub(crate) fn deliver(
     }
     // Whoever has what needs no ack may ask the next moment whether the log knows that it has left.
     queue.tell_gone(node, state);
+    let clients = &mut *state.clients;
     let Ready {
         deliveries,
         mut out,
         edited,
         unreadable,
-    } = prepare(queue.kind, &state.tags, (deliveries, count), &read);
+    } = prepare(queue.kind, &clients.tags, (deliveries, count), &read);
     for (at, properties) in &edited {
         if let Outgoing::Deliver { message, .. } = &mut out[*at] {
             message.properties = properties;
@@ -74,14 +75,14 @@ pub(crate) fn deliver(
     let mut rest = &mut out[..];
     for run in deliveries.chunk_by(|a, b| a.holder == b.holder) {
         let out = rest.split_off_mut(..run.len()).unwrap_or_default();
-        let Some(holder) = state.holders.get(&run[0].holder) else {
+        let Some(holder) = clients.holders.get(&run[0].holder) else {
             continue;
         };
         // The node that a guest comes from tells of it.
         if is_traced && !holder.session.is_guest() {
             copies.extend(out.iter().filter_map(|one| trace(node, holder, queue, one)));
         }
-        if hand_over(node, queue, holder, run, out, &mut state.traffic) > OUTBOX_MARK {
+        if hand_over(node, queue, holder, run, out, &mut clients.traffic) > OUTBOX_MARK {
             pause_until_drained(queue, &mut state.machine, holder, run);
         }
         keep_taken(queue, node, run);

@@ -375,7 +375,7 @@ impl Node {
         }
         self.dead_letters_held(id, false);
         if queue.holds_for.is_none() {
-            let traffic = queue.with_state(|state| state.traffic);
+            let traffic = queue.with_state(|state| state.clients.traffic);
             self.traffic.queue_deleted(queue.kind, traffic);
         }
         queue.close(self);

@@ -248,7 +248,7 @@ impl Broker {
         let queues = self.node().all_queues().into_iter();
         for queue in queues.filter(|queue| queue.holds_for.is_none()) {
             let (counts, traffic) =
-                queue.with_state(|state| (state.machine.counts(), state.traffic));
+                queue.with_state(|state| (state.machine.counts(), state.clients.traffic));
             look(queue.id, &counts, &traffic);
         }
     }

@@ -7,9 +7,11 @@
 
 mod arrival;
 mod asking;
+mod clients;
 mod cold;
 mod emptying;
 mod logged;
+mod scratch;
 mod storm;
 mod succession;
 mod told;
@@ -27,12 +29,13 @@ use broker_core::queue::{
     Settlement, TimedOut,
 };
 use broker_core::settings::{QueueKind, QueueSettings};
-use broker_core::{ConsumerTag, ExchangeName, Millis, QueueName, Timestamp, VhostName};
-use rustc_hash::FxHashMap;
+use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
 use storage::{Location, Run, StoreId, Tier};
 
 pub(crate) use self::arrival::Arrivals;
+use self::clients::LazyClients;
 use self::cold::{Cold, StateLock};
+use self::scratch::Scratch;
 use self::storm::Storms;
 use self::uncommitted::Uncommitted;
 pub(crate) use self::unreadable::Unreadable;
@@ -49,7 +52,6 @@ use crate::ledger::Ledger;
 use crate::node::Node;
 use crate::observe::deaths::{DeathStrategy, QueueDeaths};
 use crate::observe::incidents::IncidentKind;
-use crate::observe::traffic::QueueTraffic;
 use crate::record::Lengths;
 use crate::standing::Standing;
 use crate::tenants::in_hand::Counts;
@@ -87,25 +89,17 @@ pub(crate) struct Queue {
 /// What the lock guards.
 pub(crate) struct QueueState {
     pub(crate) machine: QueueMachine<Content>,
-    pub(crate) holders: FxHashMap<HolderId, Arc<Holder>>,
-    /// What outboxes know consumers by; that of a guest goes by numbers.
-    pub(crate) tags: FxHashMap<ConsumerId, ConsumerTag>,
+    pub(crate) clients: LazyClients,
     /// What the log must know of entries that are in segments or were returned.
     pub(crate) ledger: Ledger,
     /// Neighbours of the last messages that were read from segments.
     pub(crate) read_ahead: Option<Box<ReadAhead>>,
-    /// Counted where it happens, under this lock.
-    pub(crate) traffic: QueueTraffic,
     /// Boxed as all that most queues never need.
     pub(crate) deaths: Option<Box<QueueDeaths>>,
     pub(crate) storms: Option<Box<Storms>>,
     /// Dead letters on their way out.
     pub(crate) letters: Option<Box<Departing>>,
-    /// Arguments of those consumers that have any, for listings.
-    pub(crate) consumer_arguments: Option<Box<FxHashMap<ConsumerId, Table>>>,
-    effects: Effects<Content>,
-    /// Logged messages that have left and that the log has not heard of yet.
-    gone: Vec<EntryId>,
+    scratch: Scratch,
     uncommitted: Option<Box<Uncommitted>>,
     next_inline_id: u64,
     deadline: Option<Timestamp>,
@@ -190,17 +184,13 @@ impl Queue {
     pub(crate) fn new(record: &QueueRecord, lane: Lane, memory: QueueMemory) -> Self {
         let state = QueueState {
             machine: QueueMachine::new(record.kind, &record.settings, clock::now()),
-            holders: FxHashMap::default(),
-            tags: FxHashMap::default(),
+            clients: LazyClients::default(),
             ledger: Ledger::default(),
             read_ahead: None,
-            traffic: QueueTraffic::default(),
             storms: None,
             deaths: None,
             letters: None,
-            consumer_arguments: None,
-            effects: Vec::new(),
-            gone: Vec::new(),
+            scratch: Scratch::default(),
             uncommitted: None,
             next_inline_id: 1,
             deadline: None,
@@ -325,9 +315,7 @@ impl Queue {
             return;
         }
         self.suspend_if_unsure(node, &mut state);
-        let QueueState {
-            machine, effects, ..
-        } = &mut *state;
+        let (machine, effects) = state.machine_and_effects();
         call(machine, now, effects);
         self.run(node, now, &mut state, after);
     }
@@ -349,12 +337,9 @@ impl Queue {
             return Ok(());
         }
         let (id, tag) = (consumer.id, consumer.tag.clone());
-        let QueueState {
-            machine, effects, ..
-        } = &mut *state;
+        let (machine, effects) = state.machine_and_effects();
         machine.add_consumer(now, consumer, effects)?;
-        state.tags.insert(id, tag);
-        state.holders.insert(holder.id, holder.clone());
+        state.clients.add_consumer(holder, id, tag);
         self.run(node, now, &mut state, after);
         Ok(())
     }
@@ -362,15 +347,14 @@ impl Queue {
     /// Keeps a consumer's arguments for listings.
     pub(crate) fn note_arguments(&self, consumer: ConsumerId, arguments: Table) {
         let mut state = self.state.lock();
-        if state.tags.contains_key(&consumer) {
-            let known = state.consumer_arguments.get_or_insert_default();
-            known.insert(consumer, arguments);
+        if state.clients.tags.contains_key(&consumer) {
+            state.clients.arguments.insert(consumer, arguments);
         }
     }
 
     /// Whether the consumer is still one of the queue's.
     pub(crate) fn has_consumer(&self, consumer: ConsumerId) -> bool {
-        self.state.lock().tags.contains_key(&consumer)
+        self.state.lock().clients.tags.contains_key(&consumer)
     }
 
     /// Lifts one reason for a consumer's silence and dispatches.
@@ -416,11 +400,9 @@ impl Queue {
         }
         let now = clock::now();
         let mut state = self.state.lock();
-        let QueueState {
-            machine, effects, ..
-        } = &mut *state;
+        let (machine, effects) = state.machine_and_effects();
         let removed = machine.remove_consumer(now, consumer, effects);
-        state.forget_consumer(consumer);
+        state.clients.forget_consumer(consumer);
         self.run(node, now, &mut state, after);
         if removed && self.is_abandoned(&state) {
             state.ending_since = Some(now);
@@ -446,14 +428,12 @@ impl Queue {
             return;
         }
         let consumers = Vec::from_iter(state.machine.consumers_of(holder));
-        let QueueState {
-            machine, effects, ..
-        } = &mut *state;
+        let (machine, effects) = state.machine_and_effects();
         machine.detach(now, holder, cause, effects);
-        state.holders.remove(&holder);
+        state.clients.holders.remove(&holder);
         self.run(node, now, &mut state, after);
         for consumer in &consumers {
-            state.forget_consumer(*consumer);
+            state.clients.forget_consumer(*consumer);
         }
         if !consumers.is_empty() && self.is_abandoned(&state) {
             state.ending_since = Some(now);
@@ -508,9 +488,7 @@ impl Queue {
         self.suspend_if_unsure(node, &mut state);
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
-            let QueueState {
-                machine, effects, ..
-            } = &mut *state;
+            let (machine, effects) = state.machine_and_effects();
             let Some(mut got) = machine.get(now, holder.id, no_ack, effects)? else {
                 break;
             };
@@ -527,10 +505,10 @@ impl Queue {
             self.set_aside(node, &mut state, now, &[Unreadable::of(&got.delivery)]);
         }
         if let Some(Fetched { got, .. }) = &fetched {
-            state.holders.insert(holder.id, holder.clone());
-            state.traffic.got(no_ack, got.delivery.redelivered);
+            state.clients.add_holder(holder);
+            state.clients.traffic.got(no_ack, got.delivery.redelivered);
         } else {
-            state.traffic.get_empty += 1;
+            state.clients.traffic.get_empty += 1;
         }
         self.run(node, now, &mut state, after);
         Ok(fetched)
@@ -547,7 +525,7 @@ impl Queue {
         if state.deleted || self.has_stepped_down(node, &state) {
             return Vec::new();
         }
-        state.holders.insert(holder.id, holder.clone());
+        state.clients.add_holder(holder);
         let machine = &mut state.machine;
         machine.hold_again(clock::now(), holder.id, None, entries);
         let is_held = |id: &&EntryId| {
@@ -642,6 +620,7 @@ impl Queue {
                 break;
             }
         }
+        state.scratch.give_back();
         self.schedule(node, state);
         after.room |= self.tell_size(node, now, state);
     }
@@ -691,22 +670,23 @@ impl Queue {
         state: &mut QueueState,
         after: &mut After,
     ) -> Vec<Unreadable> {
-        if state.effects.is_empty() {
+        if state.scratch.effects().is_empty() {
             return Vec::new();
         }
-        let mut effects = std::mem::take(&mut state.effects);
+        let mut effects = std::mem::take(state.scratch.effects());
         if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
             after.timed_out.extend(self.about_late(state, &effects));
             self.withdraw_late(node, state, &effects);
         }
         let unreadable = deliver::deliver(self, node, state, &effects, &mut after.trace_copies);
-        let acked_before = state.traffic.ack;
+        let acked_before = state.clients.traffic.ack;
         for effect in effects.drain(..) {
             self.perform_one(node, state, effect, after);
         }
-        node.counters.acked(state.traffic.ack - acked_before);
+        node.counters
+            .acked(state.clients.traffic.ack - acked_before);
         // Keeps the capacity.
-        state.effects = effects;
+        *state.scratch.effects() = effects;
         if state.ledger.wants_joining() {
             state.join_ledger();
         }
@@ -737,7 +717,7 @@ impl Queue {
             Effect::Forget { id, content, why } => {
                 state.memory.leaves(&content);
                 node.counters.forgotten(why);
-                state.traffic.ack += u64::from(why == Gone::Acked);
+                state.clients.traffic.ack += u64::from(why == Gone::Acked);
                 if let Some(reason) = death_of(why) {
                     self.died(node, state, reason, DeathStrategy::Disabled);
                 }
@@ -796,8 +776,8 @@ impl Queue {
                 consumer, holder, ..
             } => {
                 node.remove_attachment(self, consumer);
-                let tag = state.forget_consumer(consumer);
-                if let (Some(tag), Some(holder)) = (tag, state.holders.get(&holder)) {
+                let tag = state.clients.forget_consumer(consumer);
+                if let (Some(tag), Some(holder)) = (tag, state.clients.holders.get(&holder)) {
                     holder.consumer_cancelled(&tag);
                 }
             }
@@ -812,12 +792,10 @@ impl Queue {
 }
 
 impl QueueState {
-    /// Drops what is kept of a consumer beside the machine; answers its tag.
-    fn forget_consumer(&mut self, consumer: ConsumerId) -> Option<ConsumerTag> {
-        if let Some(known) = &mut self.consumer_arguments {
-            known.remove(&consumer);
-        }
-        self.tags.remove(&consumer)
+    /// The machine, and where its effects gather until they are carried out.
+    #[inline]
+    fn machine_and_effects(&mut self) -> (&mut QueueMachine<Content>, &mut Effects<Content>) {
+        (&mut self.machine, self.scratch.effects())
     }
 
     /// Whether the queue was deleted while somebody still had it in hand.
@@ -906,8 +884,9 @@ mod tests {
     /// boxed and made when it is.
     #[test]
     fn a_queue_that_nobody_uses_takes_a_kibibyte_beside_its_definition() {
-        let definition = size_of::<(VhostName, QueueName, QueueId, Lane, Option<ExchangeName>)>();
-        let bytes = size_of::<Queue>() - definition;
+        // The counts of its `Arc`, the allocator's word, and its rows in the node's table and in the statistics.
+        const ELSEWHERE_BYTES: usize = 112;
+        let bytes = size_of::<Queue>() + ELSEWHERE_BYTES;
         assert!(bytes <= 1_024, "{bytes} bytes");
     }
 }

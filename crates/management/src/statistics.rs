@@ -1,7 +1,7 @@
 //! Counters over time: sampled every five seconds, kept for a minute.
 //!
 //! The counters belong to their objects in the broker; here is only what they were. A queue that
-//! nothing happens to costs one row of its last values, one that is active a minute of samples.
+//! nothing happens to costs one row, with its last values unless all are zero; one that is active a minute of samples.
 
 mod ages;
 mod sampler;
@@ -129,17 +129,35 @@ struct Table<K, const N: usize> {
     rows: HashMap<K, Row<N>>,
     active: usize,
     /// Counts the passes; a row that a pass did not see is of an object that is gone.
-    pass: u64,
+    pass: u32,
 }
 
 #[derive(Debug)]
 struct Row<const N: usize> {
-    last: [u64; N],
-    pass: u64,
-    /// Samples without a change at the end of the series.
-    still: usize,
+    /// None while all values are zero, as they stay for most queues that nobody uses.
+    values: Option<Box<Values<N>>>,
     changed_at_ms: u64,
+    pass: u32,
+    /// Samples without a change at the end of the series.
+    still: u32,
+}
+
+#[derive(Debug)]
+struct Values<const N: usize> {
+    last: [u64; N],
     series: Option<Box<Series<N>>>,
+}
+
+impl<const N: usize> Values<N> {
+    fn boxed(last: [u64; N]) -> Box<Self> {
+        Box::new(Self { last, series: None })
+    }
+}
+
+impl<const N: usize> Row<N> {
+    fn series(&self) -> Option<&Series<N>> {
+        self.values.as_ref()?.series.as_deref()
+    }
 }
 
 impl<K, const N: usize> Default for Table<K, N> {
@@ -154,7 +172,7 @@ impl<K, const N: usize> Default for Table<K, N> {
 
 impl<K: Hash + Eq, const N: usize> Table<K, N> {
     fn series(&self, key: &K) -> Option<&Series<N>> {
-        self.rows.get(key)?.series.as_deref()
+        self.rows.get(key)?.series()
     }
 
     fn begin(&mut self) {
@@ -171,33 +189,38 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
     /// past that nobody sampled.
     fn sample(&mut self, key: K, at_ms: u64, values: [u64; N]) {
         let Self { rows, active, pass } = self;
+        let is_zero = values == [0; N];
         let row = rows.entry(key).or_insert_with(|| Row {
-            last: if *pass == 1 { values } else { [0; N] },
+            values: (*pass == 1 && !is_zero).then(|| Values::boxed(values)),
+            changed_at_ms: at_ms,
             pass: 0,
             still: 0,
-            changed_at_ms: at_ms,
-            series: None,
         });
         row.pass = *pass;
-        if row.series.is_none() && values != row.last && *active < ACTIVE_MAX {
+        if row.values.is_none() && is_zero {
+            row.still += 1;
+            return;
+        }
+        let own = row.values.get_or_insert_with(|| Values::boxed([0; N]));
+        if own.series.is_none() && values != own.last && *active < ACTIVE_MAX {
             *active += 1;
             let mut series = Box::new(Series::default());
             let before_ms = at_ms.saturating_sub(INTERVAL.as_millis() as u64);
-            series.push(before_ms, row.last);
-            row.series = Some(series);
+            series.push(before_ms, own.last);
+            own.series = Some(series);
         }
-        if values == row.last {
+        if values == own.last {
             row.still += 1;
         } else {
             row.still = 0;
             row.changed_at_ms = at_ms;
         }
-        row.last = values;
-        let Some(series) = &mut row.series else {
+        own.last = values;
+        let Some(series) = &mut own.series else {
             return;
         };
-        if row.still >= SAMPLES {
-            row.series = None;
+        if row.still as usize >= SAMPLES {
+            own.series = None;
             *active -= 1;
             return;
         }
@@ -209,7 +232,7 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
         let Self { rows, active, pass } = self;
         rows.retain(|_, row| {
             let is_there = row.pass == *pass;
-            if !is_there && row.series.is_some() {
+            if !is_there && row.series().is_some() {
                 *active -= 1;
             }
             is_there

@@ -117,14 +117,17 @@ pub(crate) struct VhostMemory {
     own: Arc<Meter>,
     /// Bodies that several queues share.
     shared: Arc<Meter>,
+    /// These three are the tree's own: what each of the vhost's queues needs of it.
+    consumers: Arc<Meter>,
+    pools: Arc<[Pool; 2]>,
     tight: Arc<AtomicBool>,
 }
 
 impl VhostMemory {
     /// More is used. Who looks after memory comes four times a second; publishers may be faster.
-    fn note_growth(&self, tree: &[Pool; 2]) {
+    fn note_growth(&self) {
         let almost_full = |pool: &Pool| pool.is_almost_full();
-        if almost_full(&self.pool) || tree.iter().any(almost_full) {
+        if almost_full(&self.pool) || self.pools.iter().any(almost_full) {
             self.tight.store(true, Ordering::Relaxed);
         }
     }
@@ -223,6 +226,8 @@ impl MemoryTree {
             Arc::new(VhostMemory {
                 own: all.child(0),
                 shared: all.child(0),
+                consumers: self.consumers.clone(),
+                pools: self.pools.clone(),
                 tight: self.tight.clone(),
                 pool: Pool::new(all),
             })
@@ -348,8 +353,6 @@ impl Drop for ConnectionMemory {
 #[derive(Debug)]
 pub(crate) struct QueueMemory {
     vhost: Arc<VhostMemory>,
-    pools: Arc<[Pool; 2]>,
-    consumers: Arc<Meter>,
     resident_bytes: u64,
     resident_messages: u64,
     /// Of these, bodies that no other queue shares.
@@ -371,8 +374,6 @@ impl QueueMemory {
     pub(crate) fn new(tree: &MemoryTree, vhost: &VhostName) -> Self {
         Self {
             vhost: tree.vhost(vhost),
-            pools: tree.pools.clone(),
-            consumers: tree.consumers.clone(),
             resident_bytes: 0,
             resident_messages: 0,
             own_bytes: 0,
@@ -461,24 +462,25 @@ impl QueueMemory {
         );
         let handed_out = handed_out.min(self.own_bytes);
         let waiting = self.own_bytes - handed_out;
-        let VhostMemory { own, shared, .. } = &*self.vhost;
+        let VhostMemory {
+            own,
+            shared,
+            consumers,
+            ..
+        } = &*self.vhost;
         // What changes sides is moved, so that the sum above never shows it twice or not at all.
         let given = self.told_waiting.saturating_sub(waiting);
         let moved = given.min(handed_out.saturating_sub(self.told_handed_out));
-        own.move_to(&self.consumers, moved);
+        own.move_to(consumers, moved);
         let given_back = self.told_handed_out.saturating_sub(handed_out);
         let back = given_back.min(waiting.saturating_sub(self.told_waiting));
-        self.consumers.move_to(own, back);
+        consumers.move_to(own, back);
         charge(own, self.told_waiting - moved + back, waiting);
-        charge(
-            &self.consumers,
-            self.told_handed_out + moved - back,
-            handed_out,
-        );
+        charge(consumers, self.told_handed_out + moved - back, handed_out);
         let grows = waiting + handed_out > self.told_waiting + self.told_handed_out;
         (self.told_waiting, self.told_handed_out) = (waiting, handed_out);
         if grows || self.shared_bytes > 0 {
-            self.vhost.note_growth(&self.pools);
+            self.vhost.note_growth();
         }
         match std::mem::take(&mut self.shared_bytes) {
             more if more > 0 => shared.add(more.unsigned_abs()),

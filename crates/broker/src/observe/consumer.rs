@@ -74,8 +74,7 @@ impl ConsumerInfo {
     }
 
     fn of(state: &QueueState, consumer: &Consumer, holder: &Arc<Holder>) -> Self {
-        let known = state.consumer_arguments.as_ref();
-        let arguments = known.and_then(|known| known.get(&consumer.id)).cloned();
+        let arguments = state.clients.arguments.get(&consumer.id).cloned();
         Self::new(consumer, holder, arguments.unwrap_or_default())
     }
 }
@@ -126,7 +125,7 @@ fn decided_here(queue: &Queue, record: &Arc<QueueRecord>) -> Vec<ConsumerSight> 
     queue.with_state(|state| {
         let views = state.machine.consumers();
         let seen = views.filter_map(|view| {
-            let holder = state.holders.get(&view.consumer.holder)?;
+            let holder = state.clients.holders.get(&view.consumer.holder)?;
             let is_own = !holder.session.is_guest();
             Some(ConsumerSight {
                 id: view.consumer.id.0,

@@ -176,7 +176,12 @@ pub(super) fn state_of(state: &QueueState, entry: &EntryView<'_, Content>) -> Me
             consumer,
             since,
         } => MessageState::Unacked {
-            channel: state.holders.get(&holder).cloned().map(ChannelView::new),
+            channel: state
+                .clients
+                .holders
+                .get(&holder)
+                .cloned()
+                .map(ChannelView::new),
             consumer: consumer.and_then(|consumer| state.machine.tag_of(consumer).cloned()),
             since_ms: since.0,
         },

@@ -72,7 +72,7 @@ impl QueueView {
                 },
                 active_consumer: tag_where(|view| view.state == ConsumerState::SingleActive),
                 exclusive_consumer: tag_where(|view| view.consumer.exclusive),
-                traffic: state.traffic,
+                traffic: state.clients.traffic,
                 deaths: state.deaths.as_deref().copied().unwrap_or_default(),
                 dead_letters_held: state.letters.as_ref().and_then(|letters| letters.held),
                 delayed_until_ms: machine

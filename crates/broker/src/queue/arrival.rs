@@ -97,7 +97,7 @@ impl Queue {
             published += u64::from(!blob.dead_lettered);
         }
         state.arrived.add(arrived);
-        state.traffic.publish += published;
+        state.clients.traffic.publish += published;
         let messages = blobs.iter().map(|blob| {
             let bytes = self.logical_bytes(blob.lengths);
             (resident(batch, blob.at, blob.len), bytes)
@@ -119,7 +119,7 @@ impl Queue {
         if self.kind == QueueKind::Quorum || !state.machine.next_deadline().is_some_and(is_due) {
             return;
         }
-        state.machine.expire(soon, &mut state.effects);
+        state.machine.expire(soon, state.scratch.effects());
         self.run(node, now, state, after);
     }
 }

@@ -35,8 +35,8 @@ impl Queue {
         (row, messages): (Row, impl ExactSizeIterator<Item = (Content, u32)>),
         after: &mut After,
     ) {
-        let mut ask = self.ask(node, &state.holders, &mut after.full_hands);
-        let (machine, effects) = (&mut state.machine, &mut state.effects);
+        let mut ask = self.ask(node, &state.clients.holders, &mut after.full_hands);
+        let (machine, effects) = (&mut state.machine, state.scratch.effects());
         machine.enqueue_row(now, row, messages, effects, &mut ask);
     }
 
@@ -53,8 +53,8 @@ impl Queue {
             return DispatchEnd::NoCredit;
         }
         let unmarked = node.replicates(self.lane).then(|| state.unmarked());
-        let mut ask = self.ask(node, &state.holders, &mut after.full_hands);
-        let (machine, effects) = (&mut state.machine, &mut state.effects);
+        let mut ask = self.ask(node, &state.clients.holders, &mut after.full_hands);
+        let (machine, effects) = (&mut state.machine, state.scratch.effects());
         let Some(unmarked) = unmarked else {
             return machine.dispatch_asking(now, budget, effects, &mut ask);
         };

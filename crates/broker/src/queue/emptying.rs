@@ -39,15 +39,14 @@ impl Queue {
             .filter_map(|view| {
                 Some((
                     view.consumer.holder,
-                    state.tags.get(&view.consumer.id)?.clone(),
+                    state.clients.tags.get(&view.consumer.id)?.clone(),
                 ))
             })
             .collect();
-        let holders = std::mem::take(&mut state.holders);
-        for (consumer, _) in state.tags.drain() {
-            node.remove_attachment(self, consumer);
+        let clients = state.clients.send_away();
+        for consumer in clients.tags.keys() {
+            node.remove_attachment(self, *consumer);
         }
-        state.consumer_arguments = None;
         let empty = QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
         let machine = std::mem::replace(&mut state.machine, empty);
         drop(state);
@@ -56,7 +55,7 @@ impl Queue {
             this.give_back(&machine)
         });
         for (holder, tag) in consumers {
-            if let Some(holder) = holders.get(&holder) {
+            if let Some(holder) = clients.holders.get(&holder) {
                 holder.consumer_cancelled(&tag);
             }
         }

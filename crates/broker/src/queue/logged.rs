@@ -65,6 +65,7 @@ impl Queue {
         // A queue that nobody has asked for keeps the mark of its last life; so does one with clients of other nodes.
         if state.cold.is_none()
             && !state
+                .clients
                 .holders
                 .values()
                 .any(|holder| holder.session.is_guest())
@@ -135,7 +136,7 @@ impl Queue {
         if !matches!(self.lane, Lane::Group(_)) || !content.is_logged() {
             return;
         }
-        state.gone.push(id);
+        state.scratch.gone().push(id);
         if node.replicates(self.lane) {
             state
                 .uncommitted
@@ -150,10 +151,11 @@ impl Queue {
 
     /// The log learns of what has left: all of a turn under one lock.
     pub(crate) fn tell_gone(&self, node: &Node, state: &mut QueueState) {
-        if let (Lane::Group(group), false) = (self.lane, state.gone.is_empty()) {
+        let gone = state.scratch.gone();
+        if let (Lane::Group(group), false) = (self.lane, gone.is_empty()) {
             let ended = state.uncommitted.as_mut().map(|own| &mut own.ended);
-            node.groups.forget(group, self.id, &state.gone, ended);
-            state.gone.clear();
+            node.groups.forget(group, self.id, gone, ended);
+            gone.clear();
         }
     }
 }

@@ -86,9 +86,7 @@ impl Queue {
             return Ok(());
         }
         let is_ending = state.is_ending(now);
-        let QueueState {
-            machine, effects, ..
-        } = &mut *state;
+        let (machine, effects) = state.machine_and_effects();
         let tag = match holder.session.is_guest() {
             true => ConsumerTag::new(id.0.to_string()),
             false => consumer.tag.clone(),
@@ -107,8 +105,7 @@ impl Queue {
             None => machine.add_consumer(now, consumer, effects)?,
         }
         machine.hold_again(now, holder.id, Some(id), held);
-        state.tags.insert(id, tag);
-        state.holders.insert(holder.id, holder.clone());
+        state.clients.add_consumer(holder, id, tag);
         self.run(node, now, &mut state, after);
         Ok(())
     }
@@ -121,10 +118,9 @@ impl QueueState {
         for (id, counted) in self.ledger.counted() {
             counted.restore(&mut self.machine, id);
         }
-        self.effects.clear();
-        self.holders.clear();
-        self.tags.clear();
-        self.consumer_arguments = None;
+        self.scratch.effects().clear();
+        self.scratch.give_back();
+        self.clients.send_away();
         self.deadline = None;
         self.read_ahead = None;
         self.uncommitted = None;

@@ -115,7 +115,7 @@ impl Queue {
             if late.action == TimeoutAction::CloseChannel {
                 continue;
             }
-            if let Some(holder) = state.holders.get(&late.holder) {
+            if let Some(holder) = state.clients.holders.get(&late.holder) {
                 holder.withdraw(self.id, &late.entries);
             }
         }
@@ -132,7 +132,7 @@ impl Queue {
             _ => None,
         });
         let told = late.filter_map(|late| {
-            let holder = state.holders.get(&late.holder)?;
+            let holder = state.clients.holders.get(&late.holder)?;
             let tag = holder.deliveries.lock().unacked.tag_of(self.id, late.entry);
             let kind = IncidentKind::DeliveryTimedOut {
                 consumer: late.tag.clone(),
@@ -155,7 +155,7 @@ impl Queue {
         giver: (HolderId, Option<ConsumerTag>),
         returns: u32,
     ) {
-        let holder = state.holders.get(&giver.0);
+        let holder = state.clients.holders.get(&giver.0);
         let client = holder.map_or_else(String::new, |holder| holder.session.client_name());
         let kind = IncidentKind::PoisonLoop {
             consumer: giver.1,

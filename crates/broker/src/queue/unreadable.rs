@@ -41,9 +41,7 @@ impl Queue {
         let Some(first) = unreadable.first() else {
             return;
         };
-        let QueueState {
-            machine, effects, ..
-        } = state;
+        let (machine, effects) = state.machine_and_effects();
         for Unreadable { holder, entry, .. } in unreadable {
             machine.set_aside(*holder, *entry, now + TRY_AGAIN_AFTER, effects);
         }

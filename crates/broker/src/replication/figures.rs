@@ -237,7 +237,7 @@ impl Node {
                 // One that is not taken in yet is looked at again.
                 state.has_news = state.is_cold() && self.note_news(queue.id);
                 let counts = state.machine.counts();
-                (!state.is_cold()).then(|| Figures::of(&counts, &state.traffic))
+                (!state.is_cold()).then(|| Figures::of(&counts, &state.clients.traffic))
             });
             let is_own = self.place(&queue) == Place::Here;
             Some((queue.id, figures.filter(|_| is_own)?))

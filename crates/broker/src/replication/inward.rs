@@ -226,7 +226,10 @@ impl Node {
     /// Its node lets a consumer go on: it does when the link has room.
     fn resume_guest(&self, queue: &Arc<Queue>, consumer: ConsumerId, why: Pause) {
         let guest = queue.with_state(|state| {
-            let guest = state.holders.get(&state.machine.holder_of(consumer)?)?;
+            let guest = state
+                .clients
+                .holders
+                .get(&state.machine.holder_of(consumer)?)?;
             state.machine.pause(consumer, guest.session.lack_of_room());
             Some(guest.clone())
         });
@@ -648,7 +651,7 @@ impl Service for Node {
         }
         for queue in self.all_queues() {
             let own: BTreeSet<HolderId> = queue.with_state(|state| {
-                let holders = state.holders.keys().copied();
+                let holders = state.clients.holders.keys().copied();
                 holders.filter(|holder| gone.contains(holder)).collect()
             });
             for holder in own {

@@ -6,6 +6,7 @@ mod client;
 mod disk;
 mod durability;
 mod flow;
+mod idle;
 mod messages;
 mod quorum;
 mod tenants;

@@ -48,6 +48,9 @@ fn sample(api: &Api) {
     for (queue, values) in look.queues {
         queues.sample(queue, at_ms, values);
     }
+    for queue in look.unused_queues {
+        queues.sample(queue, at_ms, [0; 14]);
+    }
     queues.end();
     ages.begin();
     for (queue, ends) in look.ends {
@@ -82,6 +85,8 @@ fn sample(api: &Api) {
 /// The values of one pass.
 struct Look {
     queues: Vec<(QueueId, [u64; 14])>,
+    /// Those whose values are all zero, which may be thousands.
+    unused_queues: Vec<QueueId>,
     /// Of those that have messages.
     ends: Vec<(QueueId, QueueEnds)>,
     channels: Vec<(u64, [u64; 14])>,
@@ -96,14 +101,17 @@ struct Look {
 impl Look {
     fn at(api: &Api) -> Self {
         let broker = api.broker();
-        let mut queues = Vec::new();
+        let (mut queues, mut unused_queues) = (Vec::new(), Vec::new());
         let mut messages: HashMap<QueueId, [u64; 3]> = HashMap::new();
         broker.each_queue(|queue, counts, traffic| {
             let held = message_values(counts);
             if held != [0; 3] {
                 messages.insert(queue, held);
             }
-            queues.push((queue, traffic_values(&(*traffic).into(), held)));
+            match traffic_values(&(*traffic).into(), held) {
+                values if values == [0; 14] => unused_queues.push(queue),
+                values => queues.push((queue, values)),
+            }
         });
         let with_messages = messages.keys();
         let ends = with_messages.filter_map(|queue| Some((*queue, broker.queue_ends(*queue)?)));
@@ -140,6 +148,7 @@ impl Look {
         let process = Process::look(&api.options().data_dir);
         Self {
             queues,
+            unused_queues,
             ends,
             channels: channels
                 .map(|channel| (channel.id(), traffic_values(&channel.traffic(), [0; 3])))
