@@ -44,6 +44,15 @@ async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     assert!(waited.is_ok(), "gave up waiting until {what}");
 }
 
+/// Waits until the queue has let go of the messages: their bytes count on disk before they are written.
+async fn page_out(broker: &Broker, queue: QueueId, keep_bytes: u64) {
+    assert!(broker.page_out(queue, keep_bytes));
+    wait_until("the rest is on disk", || {
+        broker.queue_flow(queue).unwrap().resident_bytes <= keep_bytes
+    })
+    .await;
+}
+
 fn body(number: u64) -> String {
     format!("{number:0>200}")
 }
@@ -170,13 +179,10 @@ async fn paged_messages_come_back_in_order_and_the_durable_ones_after_a_restart(
     }
     let (durable, transient) = (id_of(&broker, "durable"), id_of(&broker, "transient"));
     for queue in [durable, transient] {
-        assert!(broker.page_out(queue, 50_000));
+        page_out(&broker, queue, 50_000).await;
     }
-    wait_until("most of it is on disk", || {
-        let look = |queue| broker.disk_report_of(queue).unwrap();
-        look(durable).live_bytes > 350_000 && look(transient).paged_bytes > 350_000
-    })
-    .await;
+    let look = |queue| broker.disk_report_of(queue).unwrap();
+    assert!(look(durable).live_bytes > 350_000 && look(transient).paged_bytes > 350_000);
     let kept = broker.disk_report_of(durable).unwrap().journal_bytes;
     assert!((30_000..=50_000).contains(&kept), "{kept} bytes stay");
     // More comes behind, and some of the front goes.
@@ -229,11 +235,7 @@ async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch()
     client.declare("q", false, &[]).await;
     publish(&mut client, "q", 0..2_000, &mut 0).await;
     let queue = id_of(&broker, "q");
-    assert!(broker.page_out(queue, 50_000));
-    wait_until("most of it is on disk", || {
-        broker.disk_report_of(queue).unwrap().paged_bytes > 350_000
-    })
-    .await;
+    page_out(&broker, queue, 50_000).await;
     for number in [1_500, 1_501, 1_900] {
         damage(&dir.path().join("paged"), &body(number));
     }
