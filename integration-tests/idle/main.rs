@@ -7,7 +7,6 @@
 
 mod definitions;
 
-use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -18,8 +17,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const COUNT_USUALLY: u64 = 10_000;
 /// Time for the broker to give back what it needed to open or declare.
 const SETTLES_WITHIN: Duration = Duration::from_secs(35);
-/// Time for the broker to take its first samples for statistics.
-const SAMPLES_WITHIN: Duration = Duration::from_secs(11);
+/// Time for the broker to take samples for its statistics.
+const SAMPLES_WITHIN: Duration = Duration::from_secs(6);
 /// Declares that wait for their answers at once.
 const WINDOW: u64 = 500;
 
@@ -74,58 +73,41 @@ fn connections(count: u64) {
     drop(open);
 }
 
-/// The second lot of queues against the first: what any broker needs that has written and recovered is not theirs.
 fn queues(count: u64, kind: &str, spec: fn(&str) -> QueueSpec) {
     let mut broker = BrokerProcess::start();
-    let first = Lot::declared(&mut broker, 0..count, spec);
-    let second = Lot::declared(&mut broker, count..2 * count, spec);
-    println!(
-        "{count} {kind} queues: declared in {:.1} s, a start takes {:.2} s; as many again take {:.2} KiB each after a \
-         start, of which {:.2} are metadata",
-        first.declared_in.as_secs_f64(),
-        first.started_in.as_secs_f64(),
-        each_kib(second.rss_bytes, first.rss_bytes, count),
-        each_kib(definitions::bytes(kind, (0..count).map(name)), 0, count)
-    );
-}
-
-/// What was measured when a broker got more queues and was started again.
-struct Lot {
-    declared_in: Duration,
-    started_in: Duration,
-    rss_bytes: u64,
-}
-
-impl Lot {
-    fn declared(
-        broker: &mut BrokerProcess,
-        numbers: Range<u64>,
-        spec: fn(&str) -> QueueSpec,
-    ) -> Lot {
-        let channel = Connection::open(broker.address()).channel(1);
-        let (begun, mut unanswered) = (Instant::now(), 0);
-        for queue in numbers {
-            channel.send(&queue_declare(&spec(&name(queue))));
-            match unanswered < WINDOW {
-                true => unanswered += 1,
-                false => drop(channel.wait_for(&["queue.declare-ok"])),
-            }
-        }
-        for _ in 0..unanswered {
+    let connection = Connection::open(broker.address());
+    let channel = connection.channel(1);
+    // What a broker needs to declare any queue is not counted.
+    channel.declare(&spec("first"));
+    sleep(SAMPLES_WITHIN);
+    let empty = broker.rss_bytes();
+    let begun = Instant::now();
+    for queue in 0..count {
+        channel.send(&queue_declare(&spec(&name(queue))));
+        if queue >= WINDOW {
             channel.wait_for(&["queue.declare-ok"]);
         }
-        let declared_in = begun.elapsed();
-        broker.terminate();
-        let begun = Instant::now();
-        broker.restart();
-        let started_in = begun.elapsed();
-        sleep(SAMPLES_WITHIN);
-        Lot {
-            declared_in,
-            started_in,
-            rss_bytes: broker.rss_bytes(),
-        }
     }
+    for _ in 0..count.min(WINDOW) {
+        channel.wait_for(&["queue.declare-ok"]);
+    }
+    let declared = begun.elapsed();
+    sleep(SAMPLES_WITHIN);
+    let grown = broker.rss_bytes();
+    broker.terminate();
+    let begun = Instant::now();
+    broker.restart();
+    let started = begun.elapsed();
+    sleep(SAMPLES_WITHIN);
+    println!(
+        "{count} {kind} queues: declared in {:.1} s, {:.2} KiB each, {:.2} KiB after a restart, which took {:.2} s; \
+         {:.2} KiB of that are metadata",
+        declared.as_secs_f64(),
+        each_kib(grown, empty, count),
+        each_kib(broker.rss_bytes(), empty, count),
+        started.as_secs_f64(),
+        each_kib(definitions::bytes(kind, (0..count).map(name)), 0, count)
+    );
 }
 
 fn name(queue: u64) -> String {
