@@ -89,10 +89,23 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
          --write-batch 16 --ack-every 10 --prefetch 1000 --time 10",
     ),
     built_in(
+        "fanout-1",
+        "fanout-10 with one queue",
+        "--exchange sluicemq-perf-fanout --exchange-type fanout --size 1024 --persistent \
+         --confirm-window 1000 --write-batch 16 --ack-every 10 --prefetch 1000 --time 10",
+    ),
+    built_in(
         "many-queues-1000",
         "1,000 durable classic queues with a producer and a consumer each, 1 KiB messages, \
          confirm window 10",
         "--queues 1000 --producers 1000 --producers-per-connection 100 --consumers 1000 \
+         --consumers-per-connection 100 --size 1024 --persistent --confirm-window 10 \
+         --write-batch 16 --ack-every 1 --prefetch 100 --time 10",
+    ),
+    built_in(
+        "many-clients-1000",
+        "the clients of many-queues-1000 on one queue",
+        "--producers 1000 --producers-per-connection 100 --consumers 1000 \
          --consumers-per-connection 100 --size 1024 --persistent --confirm-window 10 \
          --write-batch 16 --ack-every 1 --prefetch 100 --time 10",
     ),
