@@ -92,7 +92,7 @@ pub(crate) struct QueueState {
     pub(crate) clients: LazyClients,
     /// What the log must know of entries that are in segments or were returned.
     pub(crate) ledger: Ledger,
-    /// Neighbours of the last messages that were read from segments.
+    /// Neighbours of the last messages that were read from segments, while it has messages and consumers.
     pub(crate) read_ahead: Option<Box<ReadAhead>>,
     /// Boxed as all that most queues never need.
     pub(crate) deaths: Option<Box<QueueDeaths>>,
@@ -620,7 +620,7 @@ impl Queue {
                 break;
             }
         }
-        state.scratch.give_back();
+        state.give_room_back();
         self.schedule(node, state);
         after.room |= self.tell_size(node, now, state);
     }
@@ -796,6 +796,15 @@ impl QueueState {
     #[inline]
     fn machine_and_effects(&mut self) -> (&mut QueueMachine<Content>, &mut Effects<Content>) {
         (&mut self.machine, self.scratch.effects())
+    }
+
+    /// A turn is over: the queue keeps no memory that may lie unused for days.
+    fn give_room_back(&mut self) {
+        self.scratch.give_back();
+        self.read_ahead.take_if(|_| {
+            let counts = self.machine.counts();
+            counts.messages() == 0 || counts.consumers == 0
+        });
     }
 
     /// Whether the queue was deleted while somebody still had it in hand.

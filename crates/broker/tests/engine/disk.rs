@@ -27,7 +27,7 @@ async fn reopen(dir: &Path) -> Broker {
     Broker::open(small_files(dir)).await.unwrap()
 }
 
-fn id_of(broker: &Broker, queue: &str) -> QueueId {
+pub(crate) fn id_of(broker: &Broker, queue: &str) -> QueueId {
     let metadata = broker.metadata();
     let mut queues = metadata.queues();
     let found = queues.find(|record| record.name.as_str() == queue);
@@ -45,7 +45,7 @@ async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Waits until the queue has let go of the messages: their bytes count on disk before they are written.
-async fn page_out(broker: &Broker, queue: QueueId, keep_bytes: u64) {
+pub(crate) async fn page_out(broker: &Broker, queue: QueueId, keep_bytes: u64) {
     assert!(broker.page_out(queue, keep_bytes));
     wait_until("the rest is on disk", || {
         broker.queue_flow(queue).unwrap().resident_bytes <= keep_bytes
