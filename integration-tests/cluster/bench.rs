@@ -3,7 +3,7 @@
 //! asserts nothing.
 //!
 //! ```text
-//! cargo bench -p integration-tests --bench quorum-queues -- [QUEUES]
+//! cargo bench -p sluicemq-integration-tests --bench quorum-queues -- [QUEUES]
 //! ```
 
 #[allow(dead_code, reason = "the tests of the cluster use the rest")]

@@ -2,7 +2,7 @@
 //! the time of a start with all those queues. Prints figures and asserts nothing.
 //!
 //! ```text
-//! cargo bench -p integration-tests --bench idle -- [COUNT]
+//! cargo bench -p sluicemq-integration-tests --bench idle -- [COUNT]
 //! ```
 
 mod definitions;

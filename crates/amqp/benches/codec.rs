@@ -1,6 +1,6 @@
 //! What the codec costs for each message, and how often it allocates.
 //!
-//! `cargo bench -p amqp` gives nanoseconds. Under callgrind, `PROFILE=decode_publish_16` (or any
+//! `cargo bench -p sluicemq-amqp` gives nanoseconds. Under callgrind, `PROFILE=decode_publish_16` (or any
 //! other name) does that alone, without criterion.
 
 use std::hint::black_box;

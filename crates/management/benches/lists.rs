@@ -1,4 +1,4 @@
-//! How long lists take with many queues, while messages flow: `cargo bench -p management`.
+//! How long lists take with many queues, while messages flow: `cargo bench -p sluicemq-management`.
 //!
 //! Two sizes, five questions each; prints the median and the slowest of some rounds.
 

@@ -1,4 +1,4 @@
-//! Seeded runs of a cluster under faults; a failure names its seed, which `cargo run -p simulator`
+//! Seeded runs of a cluster under faults; a failure names its seed, which `cargo run -p sluicemq-simulator`
 //! takes.
 
 use std::time::Duration;

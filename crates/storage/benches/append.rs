@@ -5,7 +5,7 @@
 //! Prints, for each size and depth, nanoseconds of the whole process's CPU a message, bytes written for
 //! each byte appended, messages a second, and seconds of CPU for each million messages that a start finds
 //! afterwards, cache warm. Arguments, all optional: the part of the usual number of
-//! messages, then one size and one depth, as in `cargo bench -p storage --bench append -- 0.1 1024 100000`.
+//! messages, then one size and one depth, as in `cargo bench -p sluicemq-storage --bench append -- 0.1 1024 100000`.
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};

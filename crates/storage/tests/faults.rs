@@ -4,8 +4,8 @@
 //! Each seed is one kind of fault and several lives of a data directory. By hand, for longer:
 //!
 //! ```sh
-//! cargo test -p storage --test faults -- --seeds 100000
-//! cargo test -p storage --test faults -- --seed 4711        # this one alone
+//! cargo test -p sluicemq-storage --test faults -- --seeds 100000
+//! cargo test -p sluicemq-storage --test faults -- --seed 4711        # this one alone
 //! ```
 //!
 //! A seed fixes the work and the faults. Which thread comes first is the machine's choice, so a seed
@@ -361,7 +361,7 @@ fn main() {
     for seed in &failed {
         let fault = FAULTS[*seed as usize % FAULTS.len()];
         println!(
-            "FAILED: {fault:?}; again with: cargo test -p storage --test faults -- --seed {seed}"
+            "FAILED: {fault:?}; again with: cargo test -p sluicemq-storage --test faults -- --seed {seed}"
         );
     }
     if !failed.is_empty() {

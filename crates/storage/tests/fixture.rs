@@ -1,7 +1,7 @@
 //! The formats on disk, held fast: the same work writes the same bytes as the release that made the fixture,
 //! and the fixture can be read.
 //!
-//! A fixture is kept for ever. For a new format: `BLESS=1 cargo test -p storage --test fixture` after
+//! A fixture is kept for ever. For a new format: `BLESS=1 cargo test -p sluicemq-storage --test fixture` after
 //! raising `FIXTURE`, and keep reading the older ones.
 #![allow(clippy::unwrap_used)]
 
