@@ -1,292 +1,290 @@
-# Every setting of SluiceMQ with its default. A configuration file needs only the keys that differ.
+# Every SluiceMQ setting with its default. Your own file needs only the keys that differ.
 #
 #   sluicemq --config broker.yaml
 #
-# Layers, the later one wins key by key (a list replaces a list, names come to names):
-#   built-in defaults (this file) < the file of --config < conf.d/*.yaml beside it, by name
-#   < environment < --set and other options.
-# In the environment two underscores go one level down: SLUICEMQ__LISTENERS__AMQP=127.0.0.1:5673
+# Sources, from lowest to highest precedence (lists are replaced, maps are merged):
+#   built-in defaults (this file) < rabbitmq.conf < the --config file
+#   < conf.d/*.yaml beside it, in name order < environment < --set and other options.
+# In the environment, two underscores separate levels: SLUICEMQ__LISTENERS__AMQP=127.0.0.1:5673
 # On the command line: --set listeners.amqp=127.0.0.1:5673
 #
-# Sizes:      a number of bytes, or with a unit: kB MB GB TB (powers of 1000), KiB MiB GiB TiB (1024).
-# Time spans: with a unit: ms s m h d, also together (1h30m). A number alone counts milliseconds.
-# Lists:      in the environment and with --set also as a,b or [a, b]; [] is the empty list.
-# Names:      in the environment and with --set as {name: {key: value}}; or, for a name of small
-#             letters without dots, as one key more: --set flow.users.batch.channel_flow=never
-# A key that is not in this file is an error, so that a typing error cannot pass for a setting.
+# Sizes:     bytes, or with a unit: kB MB GB TB (powers of 1000), KiB MiB GiB TiB (powers of 1024).
+# Durations: with a unit: ms s m h d, also combined (1h30m). A plain number means milliseconds.
+# Lists:     in the environment and with --set, a,b or [a, b]; [] is the empty list.
+# Maps:      in the environment and with --set, {name: {key: value}}. A lower-case name without
+#            dots can also be part of the key: --set flow.users.batch.channel_flow=never
+# An unknown key is an error, so that a typo cannot pass for a setting.
 
 node:
-  # Name of the node in the HTTP API and in metrics. Default: rabbit@ and the name of the host,
-  # the form that tools made for RabbitMQ expect.
+  # Node name in the HTTP API and in metrics. Default: rabbit@HOSTNAME, the form that tools for
+  # RabbitMQ expect.
   name: null
-  # Name of the cluster, by which dashboards tell several brokers apart, until somebody gives it
-  # another over HTTP. Default: the node's name.
+  # Cluster name, which dashboards use to tell brokers apart. A name set over HTTP replaces it.
+  # Default: the node name.
   cluster_name: null
-  # The type of queues that do not name one: classic or quorum. A virtual host may say another.
+  # Type of queues that are declared without x-queue-type: classic or quorum. A virtual host's
+  # default queue type overrides it.
   default_queue_type: classic
-  # Product name in the AMQP handshake. Some clients choose their behaviour by it: set RabbitMQ
-  # for those that work with nothing else. Then a channel.flow from a client is refused (540), too,
-  # as RabbitMQ does; else its deliveries pause.
+  # Product name in the AMQP handshake. Set it to RabbitMQ for clients that accept nothing else.
+  # The broker then also refuses channel.flow from clients (540), as RabbitMQ does, instead of
+  # pausing their deliveries.
   product: SluiceMQ
-  # Folder for everything durable, made if it is missing. Relative to the working directory.
-  # One broker at a time may use it. --data-dir sets it, too.
+  # Directory for all durable data, created if missing. Relative to the working directory. Only
+  # one broker can use it at a time. --data-dir also sets it.
   data_dir: data
 
-# Where the broker waits for connections: PORT (every interface), ADDRESS:PORT, [IPv6]:PORT or off.
-# Port 0 takes a free port; the line that begins with "ready" tells which.
+# Each listener is PORT (all interfaces), ADDRESS:PORT, [IPv6]:PORT or off. Port 0 picks a free
+# port; the "ready" line on standard error shows which.
 listeners:
   # AMQP 0-9-1 over TCP.
   amqp: 5672
-  # AMQP 0-9-1 over TLS, by convention on 5671. Needs tls.certificate and tls.private_key.
+  # AMQP 0-9-1 over TLS, usually on 5671. Needs tls.certificate and tls.private_key.
   amqps: off
-  # The HTTP API.
+  # The HTTP API and the web UI.
   management: 15672
-  # The HTTP API over TLS, by convention on 15671. Needs the same two.
+  # The HTTP API and the web UI over TLS, usually on 15671. Needs tls.certificate and
+  # tls.private_key.
   management_tls: off
-  # Metrics and health for machines, without login.
+  # Prometheus metrics and health probes, without authentication.
   metrics: 15692
-  # Other nodes of a cluster, by convention on 25672. Opened only when cluster.nodes names any.
+  # Links between cluster nodes, usually on 25672. Opened only when cluster.nodes is set.
   cluster: off
 
 management:
-  # What stands before every path of the HTTP API, for a proxy that passes it on: /rabbitmq makes
+  # Prefix of every HTTP API path, for a reverse proxy that forwards it: /rabbitmq gives
   # /rabbitmq/api/overview.
   path_prefix: ''
-  # Whether /metrics tells queues, channels and exchanges apart, as /metrics/per-object always does.
-  # Thousands of queues make many lines.
+  # Whether /metrics has series per queue, channel and exchange, as /metrics/per-object always
+  # does. With thousands of queues the response is large.
   metrics_per_object: false
 
-# Encryption of the listeners that have it. Files are PEM, relative to the folder of this file;
-# they are read again when they change, and connections that come then go by them.
+# Settings of all TLS listeners. Files are PEM, relative to the configuration file's directory.
+# They are reloaded when they change, and apply to new connections.
 tls:
-  # Our certificate, then those between it and its authority.
+  # The server certificate, followed by its intermediate certificates.
   certificate: null
-  # The private key of the certificate.
+  # The certificate's private key, not encrypted.
   private_key: null
-  # Other certificates for clients that ask for a name (SNI), each as
+  # Certificates for clients that request a server name (SNI), each as
   # NAME=CERTIFICATE_FILE:KEY_FILE.
   certificates_by_name: []
-  # Authorities that clients' certificates are checked against.
+  # CA certificates that client certificates are verified against.
   client_authorities: null
-  # Whether clients show a certificate: off, optional, required. One that is shown must be good.
+  # Whether clients present a certificate: off, optional or required. A presented certificate
+  # must be valid.
   client_certificates: off
-  # The oldest version that is spoken: 1.2 or 1.3.
+  # Oldest TLS version accepted: 1.2 or 1.3.
   minimum_version: 1.2
-  # Cipher suites that may be used, by their standard names or OpenSSL's; none: all safe ones.
+  # Allowed cipher suites, by standard or OpenSSL name. Empty allows all safe ones.
   cipher_suites: []
-  # Which name of a client's certificate the mechanism EXTERNAL takes for the user's:
-  # distinguished_name, common_name or subject_alternative_name. Changes at the next start.
+  # The part of a client certificate that the EXTERNAL mechanism uses as the user name:
+  # distinguished_name, common_name or subject_alternative_name. A change needs a restart.
   login_from: distinguished_name
-  # Which alternative name is meant: its kind (dns, ip, email, uri or other_name), and its place
-  # among those of the kind, from 0.
+  # With subject_alternative_name, the type of name to use: dns, ip, email, uri or other_name.
   login_san_type: dns
+  # With subject_alternative_name, the position among the names of that type, from 0.
   login_san_index: 0
 
 auth:
-  # SASL mechanisms that clients are offered. PLAIN and AMQPLAIN carry a name and a password;
-  # ANONYMOUS logs in as anonymous_user without either; EXTERNAL takes the name in the client's
-  # TLS certificate (see tls.login_from) and is offered to clients that showed one.
+  # SASL mechanisms offered to clients. PLAIN and AMQPLAIN send a user name and a password.
+  # ANONYMOUS logs in as anonymous_user. EXTERNAL takes the user name from the client certificate
+  # (see tls.login_from) and is offered only to clients that presented one.
   mechanisms: [ANONYMOUS, AMQPLAIN, PLAIN]
-  # Users that may log in from this machine only. guest's password is known to everybody:
-  # take guest off this list only in closed networks.
+  # Users that can log in only from this machine. Everybody knows guest's password: remove guest
+  # from this list only in closed networks.
   loopback_users: [guest]
-  # The user and password that ANONYMOUS logs in with. They are checked like any other: it ends
-  # when guest's password is changed, and loopback_users binds it. A null user switches it off.
+  # The credentials that ANONYMOUS logs in with. They are checked like any others, including
+  # against loopback_users, so changing guest's password disables it. So does a null user.
   anonymous_user: guest
   anonymous_password: guest
-  # How long a refused client waits until its socket is closed, to slow down guessing.
+  # Delay before the socket of a refused client is closed, to slow down password guessing.
   failure_delay: 3s
-  # The administrator and the virtual host that the first start creates, when the data folder
-  # holds no users yet. RABBITMQ_DEFAULT_USER, RABBITMQ_DEFAULT_PASS and RABBITMQ_DEFAULT_VHOST,
-  # or the same with _FILE behind for the name of a file that holds the value, win over these
-  # three.
+  # The administrator and the virtual host created at the first start, when the data directory
+  # has no users. RABBITMQ_DEFAULT_USER, RABBITMQ_DEFAULT_PASS and RABBITMQ_DEFAULT_VHOST override
+  # them; with the suffix _FILE, each names a file that holds the value.
   default_user: guest
   default_password: guest
   default_vhost: /
 
 definitions:
-  # File of definitions (RabbitMQ's JSON, or the same as YAML), or a folder of them (*.json, *.yaml,
-  # by name), that is imported at the start, before anybody connects. It adds and updates, and deletes nothing. Relative to the folder of
-  # this file.
+  # Definitions to import at start, before clients connect: a file (RabbitMQ's JSON, or the same
+  # as YAML) or a directory (*.json and *.yaml, in name order). The import adds and updates; it
+  # never deletes. Relative to the configuration file's directory.
   path: null
-  # A file that was imported already and has not changed is passed over, so that what was changed
-  # since by other ways stays.
+  # Skip a file that was already imported and has not changed, so that later changes made in
+  # other ways are kept.
   skip_if_unchanged: true
 
 policies:
-  # File with policies (and NAME.d/*.yaml beside it), or a folder of *.yaml. Relative to the
-  # folder of this file. Default: policies.yaml or policies.d beside the configuration file, if
-  # there. Changes are seen by themselves and put into force whole or not at all. All nodes of a
-  # cluster need the same files; one without any leaves those of the others alone.
+  # A policy file (plus NAME.d/*.yaml beside it) or a directory of *.yaml files, relative to the
+  # configuration file's directory. Default: policies.yaml or policies.d there, if present.
+  # Changes are detected automatically and applied completely or not at all. All cluster nodes
+  # need the same files; a node without any leaves the others' policies in place.
   path: null
 
 storage:
-  # Size of one file of the journal (write-ahead log), 1MiB to 1GiB. A file that is full is
-  # emptied and used again.
+  # Size of one journal (write-ahead log) file, 1MiB to 1GiB. Full files are emptied and reused.
   journal_file_size: 64MiB
-  # The journal's files together stay under this size; at least two of journal_file_size.
-  # More room lets more messages come and go without being copied, at the price of a longer start.
-  # In a cluster it is exceeded while the oldest file waits for a majority; the log says so.
+  # Total size of the journal, at least twice journal_file_size. A larger journal lets more
+  # messages pass without being copied, but makes a start slower. In a cluster it is exceeded
+  # while the oldest file waits for a majority; this is logged.
   journal_cap: 256MiB
-  # Size of the files for messages that outlive the journal, 64KiB to 1GiB. Space comes back by
-  # whole segments, so smaller ones free it sooner and larger ones read faster.
+  # Size of the files for messages that outlive the journal, 64KiB to 1GiB. Space is freed in
+  # whole segments: smaller ones free it sooner, larger ones read faster.
   segment_size: 16MiB
 
 memory:
-  # Publishers are held while the broker uses more memory than this: a share of the machine's
-  # memory (of the container's limit, if there is one) from 0 to 1, or a size such as 2GiB.
-  # Connections that only publish are not read then; those that consume are, so that acks free
-  # memory. 0 holds every publisher.
+  # Publishers are blocked while the broker uses more memory than this: a fraction from 0 to 1 of
+  # the machine's memory (or of the container's limit), or a size such as 2GiB. Connections that
+  # consume are still read, so that acks can free memory. 0 blocks all publishers.
   high_watermark: 0.6
-  # The share of it in percent that messages may take which wait, in queues or with their
-  # publishers; the rest is for what is handed out to consumers. When it is used up, the publishers
-  # of the queues that take most of it are held. 0 or 100 make one pool of both sides.
+  # Percentage of high_watermark for messages that wait, in queues or with blocked publishers.
+  # The rest is for unacknowledged deliveries. When it is used up, the publishers of the queues
+  # that use most of it are blocked. 0 or 100 makes one shared pool.
   producer_percent: 60
 
 disk:
-  # Publishers are held while the data folder's file system has less free space than this and 64 MiB,
-  # which are kept for acks: consumers go on, and so do publishers once there is room.
+  # Publishers are blocked while the data directory's file system has less free space than this
+  # plus 64 MiB, which is reserved for acks. Consumers continue.
   free_limit: 50MB
 
-# Publishers of a queue that is above its capacity wait, channel by channel; a capacity comes from a
-# policy or an argument of the queue. Confirms are withheld meanwhile, consumers go on.
-# A client is judged once, when it connects: new values of channel_flow, blocked_notice, clients,
-# users and vhosts count at once for connections that come then. The rest waits for the next start.
+# Publishers to a queue that is over its capacity are blocked, channel by channel: their confirms
+# are withheld while consumers continue. A policy or a queue argument sets the capacity.
+# channel_flow, blocked_notice, clients, users and vhosts are reloaded and apply to new
+# connections. The other keys need a restart.
 flow:
-  # Longest time that a message waits for its queue. Then it is nacked, or the channel is closed
-  # with 406 when it has no confirms: two queues that wait for each other must not wait for ever.
-  # A queue's own hold-timeout wins.
+  # Longest time that a message waits for a full queue. It is then nacked; a channel without
+  # confirms is closed with 406. This keeps two full queues from waiting for each other forever.
+  # A queue's hold-timeout overrides it.
   hold_timeout: 2m
-  # Time between two log lines about a channel that is held.
+  # Interval between log lines about a blocked channel.
   hold_notify_period: 5s
-  # Time after channel.flow in which publishes that were under way come without blame, and for
-  # which refused messages of a channel without confirms are dropped before it is closed.
+  # Time that a client has to stop publishing after channel.flow. Also how long refused messages
+  # of a channel without confirms are dropped before the channel is closed.
   grace: 5s
-  # Messages of one channel that wait in memory. Beyond it a connection that only publishes is not
-  # read, and what still comes waits on disk.
+  # Size of one blocked channel's messages that wait in memory. Beyond it, reading from a
+  # publish-only connection is throttled, and further messages wait on disk.
   park_memory: 4MiB
-  # Messages of one channel that wait on disk. Beyond it they are nacked, or the channel is closed.
+  # Size of one blocked channel's messages that wait on disk. Beyond it, messages are nacked, or
+  # the channel is closed if it has no confirms.
   park_disk: 64MiB
-  # The same for all channels together: what is over in memory goes to disk, on disk is refused.
+  # park_memory for all channels together. The excess goes to disk.
   park_memory_total: 128MiB
+  # park_disk for all channels together. The excess is refused.
   park_disk_total: 1GiB
-  # Who is asked to pause with channel.flow: auto (clients known to obey it, or that announce the
-  # capability channel_flow_aware), always, never. Most libraries do not obey it, and some lose
-  # their connection over it.
+  # Which clients are asked to pause with channel.flow: auto (those known to obey it, or with the
+  # capability channel_flow_aware), always or never. Most libraries do not obey it, and some lose
+  # their connection when they receive it.
   channel_flow: auto
-  # Who is told connection.blocked, among clients that announce the capability: auto (not lapin
-  # while it consumes, whose acks would stop), always, never.
+  # Which clients receive connection.blocked, among those that announce the capability: auto (all
+  # except lapin while it consumes, because it would stop sending acks), always or never.
   blocked_notice: auto
-  # What auto knows of client libraries, beyond the built-in table or against it; for a library of
-  # your own, or a version that behaves otherwise. An entry says whether channel.flow stops the
-  # library's publishing (obeys_flow), whether connection.blocked stops its acks, too
-  # (stops_acks_when_blocked), or both; of the entries that fit a client, the first that says
-  # something of it counts. product is what the client announces, whole; platform is the beginning
-  # of what it announces (unset: any). The client's own channel_flow_aware wins.
-  #   clients:
-  #     - {product: our publisher, obeys_flow: true}
-  #     - {product: RabbitMQ, platform: Java, obeys_flow: false, stops_acks_when_blocked: true}
+  # Adds to or overrides the built-in table of client libraries that auto uses. An entry sets
+  # obeys_flow (the library stops publishing on channel.flow), stops_acks_when_blocked (it stops
+  # sending acks on connection.blocked), or both. product must equal what the client announces;
+  # platform, if set, must be a prefix of it. For each property, the first matching entry that
+  # sets it applies. A client's own channel_flow_aware capability overrides this list.
+  #   clients: [{product: RabbitMQ, platform: Java, obeys_flow: false}]
   clients: []
-  # channel_flow and blocked_notice for the connections of some users, whose clients are known to
-  # bear more than others, or less: auto, always or never. What is unset is as for everybody.
+  # channel_flow and blocked_notice for the connections of specific users.
   #   users: {batch: {channel_flow: never, blocked_notice: always}}
   users: {}
-  # channel_flow for the connections to some virtual hosts. A user's word wins.
+  # channel_flow for the connections to specific virtual hosts. A user's setting overrides it.
   #   vhosts: {telemetry: {channel_flow: never}}
   vhosts: {}
 
-# What one client may ask for.
+# Limits for clients.
 limits:
-  # Largest frame that is offered to clients, 8KiB to 16MiB. Larger bodies travel in several.
+  # Largest frame offered to clients, 8KiB to 16MiB. Larger bodies are split into several frames.
   frame_max: 128KiB
-  # Channels that one connection may have open at once, 1 to 65535.
+  # Open channels per connection, 1 to 65535.
   channel_max: 2047
-  # Heartbeat period that is proposed to clients, in whole seconds up to 65535s; off proposes none.
-  # A connection that is silent for two periods is taken for dead.
+  # Heartbeat period that is proposed to clients, in whole seconds up to 65535s, or off.
+  # A connection that is silent for two periods is closed.
   heartbeat: 1m
   # Largest message body, up to 512MiB. A larger one closes the publisher's channel.
   max_message_size: 16MiB
-  # Connections to this node at once, 1 to 1000000. One more is closed as soon as it is accepted.
-  # Each takes a file descriptor: the system's limit (ulimit -n) must be higher.
+  # Connections to this node, 1 to 1000000. Further ones are closed as soon as they are accepted.
+  # Each needs a file descriptor, so the system's limit (ulimit -n) must be higher.
   max_connections: 65536
-  # Time that a client has to log in. Longer makes it easier to hold sockets without a login.
+  # Time that a client has to log in. A longer one lets unauthenticated clients hold more sockets.
   handshake_timeout: 10s
 
-# Defaults of quorum queues, for what neither a policy nor an argument of the queue says.
+# Defaults for quorum queues, used where no policy or queue argument sets a value.
 quorum:
-  # How long a consumer may keep a delivery without settling it; off for ever.
-  # A consumer that hangs keeps messages from others, and from being deleted.
+  # How long a consumer can leave a delivery unacknowledged, or off. Without it, a consumer that
+  # hangs keeps its messages from other consumers and from being deleted.
   consumer_timeout: 30m
-  # What happens then:
-  #   close   the channel is closed with 406 PRECONDITION_FAILED and all its deliveries return
-  #   cancel  the consumer is cancelled if its client understands that, else as close (RabbitMQ 4.3)
-  #   return  only the late delivery returns; its late ack is ignored
+  # What happens after consumer_timeout. close: the channel is closed with 406 and all its
+  # deliveries are requeued. cancel: the consumer is cancelled, as in RabbitMQ 4.3; a client that
+  # does not support this gets close. return: only the late delivery is requeued, and its late
+  # ack is ignored.
   consumer_timeout_action: close
-  # Returns after which a message is dead-lettered, or dropped without a dead-letter exchange, so
-  # that a message which crashes its consumers does not do so for ever: a number or unlimited.
+  # How often a message can be requeued: a number or unlimited. After that it is dead-lettered,
+  # or dropped if there is no dead-letter exchange, so that it cannot crash consumers forever.
   delivery_limit: 20
-  # What counts as a return:
-  #   returns   each nack, reject, recover, lost connection, timeout
-  #   failures  reject and lost connection only (RabbitMQ 4.3)
+  # What counts towards delivery_limit. returns: every nack, reject, recover, lost connection and
+  # timeout. failures: only rejects and lost connections, as in RabbitMQ 4.3.
   delivery_limit_counts: returns
-  # How surely the dead letters of a queue with a dead-letter exchange reach their targets:
-  #   at-most-once   published once, without waiting
-  #   at-least-once  the queue keeps a dead letter until every target has confirmed it
+  # The guarantee for dead letters. at-most-once: published once, without waiting for a confirm.
+  # at-least-once: kept by the source queue until every target has confirmed them.
   dead_letter_strategy: at-most-once
-  # Returned messages that are held back before they are delivered again, so that what failed now
-  # is not tried again at once: disabled, all, failed (reject, lost connection), returned (others).
+  # Which requeued messages wait before they are delivered again: disabled, all, failed (reject,
+  # lost connection) or returned (all others).
   delayed_retry_type: disabled
-  # The delay of the first return, and the longest one. At least 1ms.
+  # Delay after the first requeue. At least 1ms.
   delayed_retry_min: 1s
+  # Longest delay. At least 1ms.
   delayed_retry_max: 1m
-  # By how much the delay grows with each return, 1 to 1000: min, min * 2, min * 4 ... with 2.
-  # null grows linearly as RabbitMQ does: min, min * 2, min * 3 ...
+  # Factor by which the delay grows with each requeue, 1 to 1000: with 2, the delays are 1, 2, 4,
+  # 8 times the minimum. With null they grow linearly, as in RabbitMQ: 1, 2, 3, 4 times.
   delayed_retry_multiplier: null
-  # By up to how many percent each delay is shortened, so that messages that failed together do not
-  # all come back together. 0 to 100.
+  # Each delay is shortened by up to this percentage, 0 to 100, so that messages that failed
+  # together are not retried together.
   delayed_retry_jitter: 0
-  # Messages expire wherever they are in the queue. false is RabbitMQ's way, which costs no memory:
-  # they expire at the head, and one behind a message that lives longer waits for it.
+  # Whether messages expire anywhere in the queue. With false they expire only at the head, as in
+  # RabbitMQ, which needs no extra memory.
   expire_anywhere: false
-  # A message that one consumer returns more than so many times within a minute is reported with
-  # the consumer and its client, also in classic queues. A number, or unlimited for no reports.
+  # A message that one consumer requeues more often than this within a minute is reported as a
+  # poison loop, also in classic queues. A number, or unlimited for no reports.
   poison_loop_returns: 10
-  # Replica groups that the quorum queues of a cluster are spread over, 1 to 256; a node that stands
-  # alone puts them all into the first. A queue stays in the group it was made in: the number may be
-  # raised for a data folder, but not lowered. In a cluster with five or more, the last two are for
-  # queues with an unusual x-quorum-initial-group-size.
+  # Number of replica groups that a cluster spreads its quorum queues over, 1 to 256. A standalone
+  # node uses only the first. A queue stays in its group, so the number can be raised for a data
+  # directory but not lowered. With five or more, a cluster reserves the last two for queues with
+  # a different x-quorum-initial-group-size.
   groups: 8
 
-# Nodes that share quorum queues, users, policies and topology. A node without `nodes` stands alone.
+# Nodes that share quorum queues, users, policies and topology. Without `nodes` the broker is
+# standalone.
 cluster:
-  # This node's number among `nodes`. Nodes of a cluster are named rabbit-NUMBER@HOST, whatever
-  # node.name says.
+  # This node's number in `nodes`. Cluster nodes are named rabbit-NUMBER@HOST; node.name is ignored.
   node: 0
-  # The nodes that the cluster begins with, this one too, as NUMBER@HOST:PORT of listeners.cluster;
-  # the same on all of them:
+  # The initial nodes, including this one, as NUMBER@HOST:PORT of their listeners.cluster. Use the
+  # same list on all of them. A DNS name that resolves to all nodes also works, and finds a node
+  # again after it has moved. A node that joins later, with an empty data directory, lists itself
+  # and at least one existing node.
   #   nodes: [1@10.0.0.1:25672, 2@10.0.0.2:25672, 3@10.0.0.3:25672]
-  # A DNS name that has the addresses of all nodes will do; a node that moves is found again by it:
   #   nodes: [1-3@sluicemq.internal:25672]
-  # A node that joins later, with an empty data folder, names itself and one that is in.
   nodes: []
-  # What every node must know to be let in. Needed once there are nodes; never written to the log.
+  # Shared secret that authenticates the nodes. Required when `nodes` is set; never logged.
   secret: ''
-  # Whether the links between nodes run through TLS. Both ends show tls.certificate, which must be
-  # for the host that is written in `nodes` and of one of tls.client_authorities; the same on all.
+  # Whether the links between nodes use TLS; the same on all nodes. Both ends present
+  # tls.certificate, which must be valid for the host in `nodes` and signed by one of
+  # tls.client_authorities.
   tls: false
-  # Members of each replica group, 1 to 9; never more than there are nodes. Three outlive the loss of
-  # one node, five that of two. The others reach the queues over the links between nodes.
+  # Members of each replica group, 1 to 9, and never more than there are nodes. Three survive the
+  # loss of one node, five the loss of two. Other nodes reach the queues over the cluster links.
   group_size: 3
 
 log:
-  # Least level that is written: error, warn, info, debug or trace. Exceptions for parts of the
-  # broker follow after commas: info,storage=debug. The consensus library is silent unless it is
-  # asked for by name: info,openraft=info
+  # Lowest level that is logged: error, warn, info, debug or trace. Levels for single components
+  # follow after commas: info,storage=debug. The Raft library logs only when it is named:
+  # info,openraft=info
   level: info
-  # Shape of the lines on standard error: text, json, or auto (text, coloured on a terminal).
+  # Format of the log on standard error: text, json, or auto (text, coloured on a terminal).
   format: auto
 
 shutdown:
-  # A stop by TERM or INT closes connections and writes everything down. After this time the
-  # process ends all the same; nothing that was confirmed is lost then either.
+  # Longest time for a graceful stop on TERM or INT, which closes connections and flushes data.
+  # The process then exits anyway; confirmed messages are not lost.
   drain_timeout: 30s
