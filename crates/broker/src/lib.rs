@@ -71,11 +71,11 @@ pub use cluster::{LinkSecurity, LinkStream, Securing};
 pub use counters::MessageCounts;
 pub use error::OpenError;
 pub use flow::FlowOptions;
-pub use flow::alarm::machine::memory_limit_bytes;
 pub use options::BrokerOptions;
 pub use outbox::{
     Fillable, MessageView, OUTBOX_MARK, Outbox, Outgoing, Sent, is_left_to_turn, turn,
 };
+pub use platform::memory_limit_bytes;
 pub use replication::{ClusterMember, ClusterOptions, NODES_MAX};
 pub use session::{Session, SessionOptions, TlsDetails};
 pub use signals::Signal;

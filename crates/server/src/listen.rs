@@ -45,7 +45,7 @@ pub(crate) fn bind<T>(
 
 /// The number behind "address family not supported by protocol", which the standard library has
 /// no name for.
-const ADDRESS_FAMILY_NOT_SUPPORTED: i32 = 97;
+const ADDRESS_FAMILY_NOT_SUPPORTED: i32 = rustix::io::Errno::AFNOSUPPORT.raw_os_error();
 
 fn lacks_ipv6(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable

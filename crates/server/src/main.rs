@@ -14,7 +14,6 @@ mod listen;
 mod logging;
 mod node;
 mod notify;
-mod open_files;
 mod options;
 mod reload;
 mod serving;
@@ -57,7 +56,7 @@ fn start(options: &Options) -> Result<(), Failure> {
     let loaded = settings::load(&sources)?;
     let first_user = wiring::first_user(&loaded.settings, |name| std::env::var(name).ok())?;
     let level = logging::start(&loaded.settings.log)?;
-    let open_files_max = open_files::raise_limit();
+    let open_files_max = platform::raise_open_files_limit();
     tracing::debug!(open_files_max, "files and connections that may be open");
     allocator::keep_buffers();
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -1,6 +1,5 @@
 //! What systemd is told (Type=notify): ready, reloading, stopping. Without it nobody is told.
 
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -29,7 +28,7 @@ fn tell(words: &str) {
     };
     // sd_notify(3): a name that begins with @ is abstract
     let address = match name.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
+        [b'@', name @ ..] => platform::abstract_socket_address(name),
         _ => SocketAddr::from_pathname(&name),
     };
     let told = address

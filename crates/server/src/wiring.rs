@@ -77,7 +77,7 @@ pub(crate) fn node_name(settings: &Settings) -> String {
 }
 
 fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = platform::host_name();
     // Without the domain, as Erlang's short names are.
     match name.trim().split('.').next() {
         Some(short) if !short.is_empty() => short.to_owned(),

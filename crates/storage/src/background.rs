@@ -33,8 +33,6 @@ const APPLIED_POLL: Duration = Duration::from_millis(5);
 const CONDEMNED_POLL: Duration = Duration::from_millis(20);
 /// Bytes of checkpoints that become durable together.
 const CHECKPOINT_SET_BYTES: usize = 4 << 20;
-/// How much the thread steps back behind those that serve clients.
-const NICENESS: i32 = 5;
 
 /// Everything the background thread works on.
 pub(crate) struct Background {
@@ -57,8 +55,8 @@ impl Background {
         std::thread::Builder::new()
             .name("storage".to_owned())
             .spawn(move || {
-                // A wish only: with no right to be nice the thread works all the same.
-                let _ = rustix::process::nice(NICENESS);
+                // Threads that serve clients go first.
+                platform::lower_thread_priority();
                 if let Err(error) = guarded(|| self.run()) {
                     self.door.poison(&error);
                     // Whoever waits for a file to be released waits in vain.

@@ -6,13 +6,11 @@
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
-
-use rustix::fs::OFlags;
 
 /// Bound of one gathered write; Linux takes 1,024 parts in one call.
 pub const WRITE_PARTS_MAX: usize = 1024;
@@ -175,17 +173,7 @@ impl Disk for RealDisk {
     }
 
     fn open_for_blocks(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let past_the_cache = OFlags::DIRECT.bits().cast_signed();
-        let opened = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .custom_flags(past_the_cache)
-            .open(path);
-        match opened {
-            // This file system has no way past its cache.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.open(path),
-            opened => Ok(Arc::new(RealFile(opened?))),
-        }
+        Ok(Arc::new(RealFile(platform::open_uncached(path)?)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -228,7 +216,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_tree(&self, dir: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(File::open(dir)?)?)
+        platform::sync_tree(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
@@ -258,6 +246,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        // `fdatasync`; on macOS the standard library issues `F_FULLFSYNC` instead.
         self.0.sync_data()
     }
 

@@ -112,7 +112,7 @@ impl Alarms {
 
     /// Looks at the memory of the process.
     pub(crate) fn look_at_memory(&self) {
-        let Some(used_bytes) = machine::memory_used_bytes() else {
+        let Some(used_bytes) = platform::resident_bytes() else {
             return;
         };
         self.memory_used_bytes.store(used_bytes, Ordering::Relaxed);
@@ -187,91 +187,6 @@ impl Alarms {
             (true, true) => tracing::warn!("memory of publishers is full: all of them wait"),
             (true, false) => tracing::info!("memory of publishers has room again"),
             _ => {}
-        }
-    }
-}
-
-/// What the machine says of itself.
-pub(crate) mod machine {
-    use std::path::{Path, PathBuf};
-
-    /// Resident memory of this process.
-    pub(crate) fn memory_used_bytes() -> Option<u64> {
-        kib_after(
-            "VmRSS:",
-            &std::fs::read_to_string("/proc/self/status").ok()?,
-        )
-    }
-
-    /// Memory that this process may use: the machine's, or less when a control group says so.
-    pub fn memory_limit_bytes() -> Option<u64> {
-        let total = std::fs::read_to_string("/proc/meminfo").ok();
-        let total = total.and_then(|text| kib_after("MemTotal:", &text));
-        let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let limits = limit_files(&groups);
-        let limits = limits.iter().filter_map(|file| {
-            let text = std::fs::read_to_string(file).ok()?;
-            text.trim().parse::<u64>().ok()
-        });
-        total.into_iter().chain(limits).min()
-    }
-
-    /// The files that may limit a process of these control groups, its ancestors' too.
-    fn limit_files(groups: &str) -> Vec<PathBuf> {
-        let mut files = Vec::new();
-        for line in groups.lines() {
-            let mut parts = line.splitn(3, ':');
-            let (Some(_), Some(controllers), Some(path)) =
-                (parts.next(), parts.next(), parts.next())
-            else {
-                continue;
-            };
-            let (root, file) = match controllers {
-                "" => ("/sys/fs/cgroup", "memory.max"),
-                _ if controllers.split(',').any(|one| one == "memory") => {
-                    ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
-                }
-                _ => continue,
-            };
-            let path = Path::new(path.trim_start_matches('/'));
-            // Within a container the own path is not there, but its root is.
-            files.extend(
-                path.ancestors()
-                    .map(|dir| Path::new(root).join(dir).join(file)),
-            );
-        }
-        files
-    }
-
-    fn kib_after(key: &str, text: &str) -> Option<u64> {
-        let line = text.lines().find_map(|line| line.strip_prefix(key))?;
-        let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
-        Some(kib * 1024)
-    }
-
-    #[cfg(test)]
-    mod tests {
-        use super::*;
-
-        #[test]
-        fn both_versions_of_control_groups_are_looked_at_up_to_the_root() {
-            let files = limit_files("0::/a/b\n");
-            let expected = ["a/b/memory.max", "a/memory.max", "memory.max"];
-            assert_eq!(
-                files,
-                expected.map(|file| Path::new("/sys/fs/cgroup").join(file))
-            );
-            let files = limit_files("5:cpu,cpuacct:/x\n4:memory:/y\n");
-            let root = Path::new("/sys/fs/cgroup/memory");
-            let expected = ["y/memory.limit_in_bytes", "memory.limit_in_bytes"];
-            assert_eq!(files, expected.map(|file| root.join(file)));
-        }
-
-        #[test]
-        fn the_machine_can_be_measured() {
-            assert!(memory_used_bytes().unwrap() > 0);
-            assert!(memory_limit_bytes().unwrap() > 0);
-            assert_eq!(kib_after("VmRSS:", "VmRSS:\t  12 kB\n"), Some(12_288));
         }
     }
 }

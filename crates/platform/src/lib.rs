@@ -1,0 +1,38 @@
+//! The system calls and system files that differ between operating systems.
+//!
+//! There are two implementations with the same functions. `linux` uses `O_DIRECT`, `syncfs`,
+//! `/proc`, control groups and abstract sockets. `portable` uses only what macOS and other Unix
+//! systems have. The feature `portable` selects the second one on Linux, and this crate's tests
+//! always run against both.
+//!
+//! Syncing a file needs no function here: on Apple systems, where `fsync` leaves data in the
+//! drive's cache, `File::sync_data` and `File::sync_all` of the standard library issue
+//! `F_FULLFSYNC`. All syncs must therefore go through those two, never through `fsync` directly.
+
+#[cfg(not(unix))]
+compile_error!("SluiceMQ needs a Unix system; on Windows, use the container image or WSL");
+
+mod limits;
+#[cfg(all(target_os = "linux", any(test, not(feature = "portable"))))]
+mod linux;
+#[cfg(any(test, feature = "portable", not(target_os = "linux")))]
+mod portable;
+#[cfg(test)]
+mod tests;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+use linux as selected;
+#[cfg(any(feature = "portable", not(target_os = "linux")))]
+use portable as selected;
+
+pub use limits::{open_files_limit, raise_open_files_limit, threads_limit};
+pub use selected::{
+    abstract_socket_address, lower_thread_priority, memory_limit_bytes, open_files, open_uncached,
+    resident_bytes, sync_tree, threads, total_memory_bytes,
+};
+
+/// Returns the host name, with its domain if the system was given one.
+pub fn host_name() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
+}

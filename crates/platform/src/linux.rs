@@ -1,0 +1,145 @@
+//! The implementation for Linux.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::OFlags;
+
+/// How far [`lower_thread_priority`] raises the nice value.
+const NICENESS: i32 = 5;
+
+/// Opens an existing file for reading and writing, bypassing the page cache where that is
+/// possible. Offsets, lengths and buffer addresses must be multiples of the disk's sector size.
+///
+/// # Errors
+/// The file cannot be opened.
+pub fn open_uncached(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true);
+    let direct = OFlags::DIRECT.bits().cast_signed();
+    match options.clone().custom_flags(direct).open(path) {
+        // This file system does not support `O_DIRECT`.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => options.open(path),
+        opened => opened,
+    }
+}
+
+/// Makes everything below the directory durable, including what another process wrote.
+///
+/// # Errors
+/// The directory cannot be opened, or the disk reports an error.
+pub fn sync_tree(dir: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(dir)?)?)
+}
+
+/// Lets other threads of this process run before the calling one, where the system supports that.
+pub fn lower_thread_priority() {
+    // On Linux the nice value belongs to the thread. If this fails, the thread works all the same.
+    let _ = rustix::process::nice(NICENESS);
+}
+
+/// Returns the address of a Unix socket in the abstract namespace.
+///
+/// # Errors
+/// The name is too long, or the system has no abstract namespace.
+pub fn abstract_socket_address(name: &[u8]) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(name)
+}
+
+/// Returns the resident memory of this process.
+pub fn resident_bytes() -> Option<u64> {
+    Some(field("/proc/self/status", "VmRSS:")? * 1024)
+}
+
+/// Returns the physical memory of the machine.
+pub fn total_memory_bytes() -> Option<u64> {
+    Some(field("/proc/meminfo", "MemTotal:")? * 1024)
+}
+
+/// Returns the memory that this process may use: the machine's, or its control group's limit.
+pub fn memory_limit_bytes() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limits = limit_files(&groups).into_iter().filter_map(|file| {
+        let text = fs::read_to_string(file).ok()?;
+        text.trim().parse::<u64>().ok()
+    });
+    total_memory_bytes().into_iter().chain(limits).min()
+}
+
+/// Returns how many file descriptors this process has open.
+pub fn open_files() -> Option<u64> {
+    Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
+}
+
+/// Returns how many threads this process has, where the system reports that.
+pub fn threads() -> Option<u64> {
+    field("/proc/self/status", "Threads:")
+}
+
+/// Reads the number that follows a label in a file of `/proc`.
+fn field(file: &str, label: &str) -> Option<u64> {
+    number_after(label, &fs::read_to_string(file).ok()?)
+}
+
+fn number_after(label: &str, text: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
+    line.split_whitespace().next()?.parse().ok()
+}
+
+/// Lists the files that may limit the memory of a process in these control groups (version 1 or 2)
+/// or in their ancestors.
+fn limit_files(groups: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for line in groups.lines() {
+        let mut parts = line.splitn(3, ':');
+        let (Some(_), Some(controllers), Some(path)) = (parts.next(), parts.next(), parts.next())
+        else {
+            continue;
+        };
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            _ if controllers.split(',').any(|one| one == "memory") => {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            }
+            _ => continue,
+        };
+        let path = Path::new(path.trim_start_matches('/'));
+        // Inside a container the group's own path does not exist, but the root does.
+        files.extend(
+            path.ancestors()
+                .map(|dir| Path::new(root).join(dir).join(file)),
+        );
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_versions_of_control_groups_are_searched_up_to_the_root() {
+        let files = limit_files("0::/a/b\n");
+        let expected = ["a/b/memory.max", "a/memory.max", "memory.max"];
+        assert_eq!(
+            files,
+            expected.map(|file| Path::new("/sys/fs/cgroup").join(file))
+        );
+        let files = limit_files("5:cpu,cpuacct:/x\n4:memory:/y\n");
+        let root = Path::new("/sys/fs/cgroup/memory");
+        let expected = ["y/memory.limit_in_bytes", "memory.limit_in_bytes"];
+        assert_eq!(files, expected.map(|file| root.join(file)));
+    }
+
+    #[test]
+    fn numbers_are_read_by_their_label() {
+        let status = "Name:\tx\nVmRSS:\t  1234 kB\nThreads:\t7\n";
+        assert_eq!(number_after("VmRSS:", status), Some(1234));
+        assert_eq!(number_after("Threads:", status), Some(7));
+        assert_eq!(number_after("VmSwap:", status), None);
+    }
+}

@@ -1,0 +1,71 @@
+//! What both implementations must do.
+
+macro_rules! contract {
+    ($name:ident, is_linux: $is_linux:literal) => {
+        mod $name {
+            use std::fs::File;
+            use std::io;
+
+            use crate::$name::*;
+
+            #[test]
+            fn resident_memory_includes_what_was_just_written() {
+                const BYTES: usize = 64 << 20;
+                let block = std::hint::black_box(vec![1_u8; BYTES]);
+                let resident = resident_bytes().unwrap();
+                assert!(resident >= BYTES as u64, "{resident}");
+                assert!(resident < total_memory_bytes().unwrap());
+                drop(block);
+            }
+
+            #[test]
+            fn the_memory_limit_is_at_most_the_memory_of_the_machine() {
+                let limit = memory_limit_bytes().unwrap();
+                assert!(limit > 0 && limit <= total_memory_bytes().unwrap());
+            }
+
+            #[test]
+            fn open_files_are_counted() {
+                let files: Vec<File> = (0..50).map(|_| tempfile::tempfile().unwrap()).collect();
+                assert!(open_files().unwrap() >= files.len() as u64);
+            }
+
+            #[test]
+            fn an_uncached_file_must_exist_and_is_writable() {
+                let dir = tempfile::tempdir().unwrap();
+                let path = dir.path().join("file");
+                let missing = open_uncached(&path).unwrap_err();
+                assert_eq!(missing.kind(), io::ErrorKind::NotFound);
+                File::create(&path).unwrap();
+                open_uncached(&path).unwrap().set_len(4096).unwrap();
+                assert_eq!(path.metadata().unwrap().len(), 4096);
+            }
+
+            #[test]
+            fn only_a_tree_that_exists_can_be_synced() {
+                let dir = tempfile::tempdir().unwrap();
+                File::create(dir.path().join("file")).unwrap();
+                sync_tree(dir.path()).unwrap();
+                assert!(sync_tree(&dir.path().join("missing")).is_err());
+            }
+
+            #[test]
+            fn lowering_the_priority_of_a_thread_leaves_other_threads_alone() {
+                let priority = || rustix::process::getpriority_process(None).unwrap();
+                let before = priority();
+                std::thread::spawn(lower_thread_priority).join().unwrap();
+                assert_eq!(priority(), before);
+            }
+
+            #[test]
+            fn only_linux_counts_threads_and_has_abstract_sockets() {
+                assert_eq!(threads().is_some_and(|threads| threads > 0), $is_linux);
+                assert_eq!(abstract_socket_address(b"name").is_ok(), $is_linux);
+            }
+        }
+    };
+}
+
+#[cfg(target_os = "linux")]
+contract!(linux, is_linux: true);
+contract!(portable, is_linux: false);
