@@ -1,44 +1,50 @@
-# Values of the chart. Keys that mean the same are named as in the usual chart of RabbitMQ.
+# Default values. docs/kubernetes.md explains secrets, probes and rolling updates.
+# Keys follow the common RabbitMQ chart where they mean the same.
 
 image:
-  # The image is built from docker/Dockerfile and pushed to where the cluster can pull it.
+  # Build the image from docker/Dockerfile and push it to a registry that the cluster can reach.
   repository: sluicemq
   tag: "0.1.0"
   pullPolicy: IfNotPresent
+  # Secret names, as strings ([registry]) or objects ([{name: registry}]).
   pullSecrets: []
 
-# Nodes. One is a broker of its own; three or more make a cluster that outlives the loss of a
-# minority. The number is fixed with the first installation.
+# The number of nodes: 1 for a standalone broker, 3 or more for a cluster that survives the loss of
+# a node. Choose it at the first installation; the chart does not add or remove cluster members.
 replicaCount: 3
 
 nameOverride: ""
 fullnameOverride: ""
-# The DNS domain of the cluster's services.
+# The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 
 auth:
-  # The user of an empty data folder, an administrator.
+  # The administrator that the first start creates. Later changes do not alter the stored user.
   username: user
-  # Empty: one is drawn at the first installation and kept.
+  # If empty, the first installation generates a password and upgrades keep it.
   password: ""
-  # A secret that holds the password instead, under this key.
+  # An existing Secret that holds the password, and the password's key in it. Use existing Secrets
+  # with Argo CD or `helm template`, which cannot read back what was generated earlier.
   existingPasswordSecret: ""
   existingSecretPasswordKey: rabbitmq-password
-  # What nodes must know to be let in among each other (RabbitMQ calls it the Erlang cookie).
-  # Empty: one is drawn at the first installation and kept.
+  # The secret with which nodes authenticate each other (RabbitMQ's Erlang cookie).
+  # If empty, the first installation generates one and upgrades keep it.
   erlangCookie: ""
+  # An existing Secret that holds the cluster secret, and its key.
   existingErlangSecret: ""
   existingSecretErlangKey: rabbitmq-erlang-cookie
   tls:
-    # Serves AMQPS and HTTPS beside the plain ports, by a secret of the usual kind (tls.crt,
-    # tls.key, and ca.crt for clients' certificates). It is read again when it is renewed.
+    # Serve AMQPS and HTTPS in addition to the plain ports.
     enabled: false
+    # A Secret with tls.crt and tls.key, mounted at /etc/sluicemq-tls. The broker reloads renewed
+    # certificates. To verify clients, add ca.crt and name it in configuration.tls.client_authorities.
     existingSecret: ""
 
-# Added to the broker's configuration file (config/broker.yaml in the sources has every key).
+# The broker's configuration file; config/broker.yaml lists every key. A change restarts the pods
+# one at a time.
 configuration: {}
-# Policy files, each a name with its content (config/policies.yaml has every key). A change is in
-# force within a second after Kubernetes has brought it into the pods, without a restart.
+# Policy files by name, which must end in .yaml; config/policies.yaml lists every key. A change
+# takes effect without a restart, within a second after Kubernetes has updated the mounted files.
 policies: {}
 #   orders.yaml: |
 #     vhosts:
@@ -46,7 +52,7 @@ policies: {}
 #         policies:
 #           - {name: bounded, pattern: '^orders\.', definition: {max-length: 100000}}
 
-# More environment for the broker.
+# Additional environment variables for the broker's container.
 extraEnvVars: []
 
 service:
@@ -57,12 +63,12 @@ service:
     manager: 15672
     managerTls: 15671
     metrics: 15692
-    # Between nodes.
+    # Links between nodes.
     dist: 25672
   annotations: {}
 
 persistence:
-  # Off: an empty folder for each pod, which is gone with it.
+  # If false, each pod uses an emptyDir, and its data is deleted with the pod.
   enabled: true
   storageClass: ""
   accessModes: [ReadWriteOnce]
@@ -70,17 +76,22 @@ persistence:
 
 resources:
   requests: {cpu: 250m, memory: 512Mi}
-  # The broker takes its share of this, not of the machine.
+  # The broker's memory watermark is a share of this limit, not of the machine's memory.
   limits: {memory: 1Gi}
 
-# Time for leaders to move and clients to be closed after TERM.
-terminationGracePeriodSeconds: 60
-# Time before TERM in which no new connections are sent to the pod.
+# How long a stopping pod keeps serving while Services stop sending it new connections.
 preStopSeconds: 5
+# How long a stopping pod then waits while a quorum queue needs it for a majority. 0 disables the
+# wait. The pod's grace period is this plus terminationGracePeriodSeconds.
+quorumWaitSeconds: 300
+# Time for preStopSeconds and for the broker to transfer leadership and close its connections.
+terminationGracePeriodSeconds: 60
 
+# A cluster needs Parallel, because no node becomes ready alone.
 podManagementPolicy: Parallel
-# soft, hard, or empty: whether nodes keep to machines of their own.
+# Whether pods prefer (soft) or require (hard) separate machines. "" sets no anti-affinity.
 podAntiAffinityPreset: soft
+# Replaces podAntiAffinityPreset.
 affinity: {}
 nodeSelector: {}
 tolerations: []
@@ -89,9 +100,11 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
+# The PodDisruptionBudget of a cluster. Set at most one of the two limits. If both are empty,
+# maxUnavailable is 1 (0 for two nodes, which need each other).
 pdb:
   create: true
-  # Empty: a majority of replicaCount.
+  maxUnavailable: ""
   minAvailable: ""
 
 podSecurityContext:
@@ -110,9 +123,10 @@ livenessProbe: {initialDelaySeconds: 5, periodSeconds: 10, timeoutSeconds: 5, fa
 readinessProbe: {initialDelaySeconds: 1, periodSeconds: 5, timeoutSeconds: 3, failureThreshold: 3}
 
 metrics:
+  # Expose the metrics port on the Service. The pods always open it, because the probes use it.
   enabled: true
   serviceMonitor:
-    # For the Prometheus operator.
+    # Create a ServiceMonitor for the Prometheus Operator.
     enabled: false
     interval: 15s
     labels: {}

@@ -1,10 +1,10 @@
 {{- define "sluicemq.name" -}}
-{{- default .Chart.Name .Values.nameOverride | trunc 63 | trimSuffix "-" -}}
+{{- include "sluicemq.text" (.Values.nameOverride | default .Chart.Name) | trunc 63 | trimSuffix "-" -}}
 {{- end -}}
 
 {{- define "sluicemq.fullname" -}}
 {{- if .Values.fullnameOverride -}}
-{{- .Values.fullnameOverride | trunc 50 | trimSuffix "-" -}}
+{{- include "sluicemq.text" .Values.fullnameOverride | trunc 50 | trimSuffix "-" -}}
 {{- else if contains (include "sluicemq.name" .) .Release.Name -}}
 {{- .Release.Name | trunc 50 | trimSuffix "-" -}}
 {{- else -}}
@@ -13,8 +13,8 @@
 {{- end -}}
 
 {{- define "sluicemq.selector" -}}
-app.kubernetes.io/name: {{ include "sluicemq.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ include "sluicemq.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "sluicemq.labels" -}}
@@ -24,7 +24,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
-{{/* Every node as NUMBER@HOST:PORT, by the stable names of the pods. */}}
+{{/* Every node as NUMBER@HOST:PORT, using the pods' stable DNS names. */}}
 {{- define "sluicemq.nodes" -}}
 {{- $name := include "sluicemq.fullname" . -}}
 {{- $nodes := list -}}

@@ -1,8 +1,8 @@
-# Mounted as folders, so that a change is seen by the running broker.
+# Both ConfigMaps are mounted as directories, so the running broker sees changes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "sluicemq.fullname" . }}
+  name: {{ include "sluicemq.fullname" . | quote }}
   labels: {{- include "sluicemq.labels" . | nindent 4 }}
 data:
   broker.yaml: |
@@ -13,8 +13,4 @@ kind: ConfigMap
 metadata:
   name: {{ include "sluicemq.fullname" . }}-policies
   labels: {{- include "sluicemq.labels" . | nindent 4 }}
-data:
-  {{- range $file, $text := .Values.policies }}
-  {{ $file }}: |
-    {{- $text | nindent 4 }}
-  {{- end }}
+data: {{- include "sluicemq.stringMap" .Values.policies | nindent 2 }}

@@ -1,19 +1,44 @@
 {{- $name := include "sluicemq.fullname" . }}
-{{- $old := lookup "v1" "Secret" .Release.Namespace $name }}
-{{- $kept := dict }}
-{{- if $old }}{{ $kept = $old.data }}{{ end }}
-{{- if or (not .Values.auth.existingPasswordSecret) (not .Values.auth.existingErlangSecret) }}
+{{- $auth := .Values.auth }}
+{{- $entries := list }}
+{{- if not $auth.existingPasswordSecret }}
+{{- $given := include "sluicemq.credential" (list "auth.password" $auth.password) }}
+{{- $entries = append $entries (dict "key" $auth.existingSecretPasswordKey "given" $given "length" 24) }}
+{{- end }}
+{{- if not $auth.existingErlangSecret }}
+{{- $given := include "sluicemq.credential" (list "auth.erlangCookie" $auth.erlangCookie) }}
+{{- $entries = append $entries (dict "key" $auth.existingSecretErlangKey "given" $given "length" 48) }}
+{{- end }}
+{{- if $entries }}
+{{- $installed := lookup "v1" "Secret" .Release.Namespace $name }}
+{{- $data := dict }}
+{{- $generated := false }}
+{{- range $entries }}
+{{- $key := include "sluicemq.text" .key }}
+{{- $value := .given | b64enc | default (get ($installed.data | default dict) $key) }}
+{{- if not $value }}
+{{- $value = randAlphaNum .length | b64enc }}
+{{- $generated = true }}
+{{- end }}
+{{- $_ := set $data $key $value }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "sluicemq.labels" . | nindent 4 }}
+  annotations:
+    # The volumes outlive an uninstall, and they hold the user with this password.
+    helm.sh/resource-policy: keep
 type: Opaque
-data:
-  {{- if not .Values.auth.existingPasswordSecret }}
-  {{ .Values.auth.existingSecretPasswordKey }}: {{ if .Values.auth.password }}{{ .Values.auth.password | b64enc }}{{ else }}{{ get $kept .Values.auth.existingSecretPasswordKey | default (randAlphaNum 24 | b64enc) }}{{ end }}
-  {{- end }}
-  {{- if not .Values.auth.existingErlangSecret }}
-  {{ .Values.auth.existingSecretErlangKey }}: {{ if .Values.auth.erlangCookie }}{{ .Values.auth.erlangCookie | b64enc }}{{ else }}{{ get $kept .Values.auth.existingSecretErlangKey | default (randAlphaNum 48 | b64enc) }}{{ end }}
-  {{- end }}
+{{- if and $generated (not $installed) }}
+{{- /* Listing returns a list object, even an empty one, unless Helm has no cluster to ask. */}}
+{{- if not (lookup "v1" "Secret" .Release.Namespace "") }}
+# Rendered without access to a cluster, so the next rendering generates different values. Applying
+# those would lock restarted pods out of their cluster; `immutable` makes Kubernetes refuse them.
+# For repeatable output, set auth.existingPasswordSecret and auth.existingErlangSecret.
+immutable: true
+{{- end }}
+{{- end }}
+data: {{- toYaml $data | nindent 2 }}
 {{- end }}

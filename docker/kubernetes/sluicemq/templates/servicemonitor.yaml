@@ -2,11 +2,11 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "sluicemq.fullname" . }}
+  name: {{ include "sluicemq.fullname" . | quote }}
   labels:
     {{- include "sluicemq.labels" . | nindent 4 }}
     {{- with .Values.metrics.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
+    {{- include "sluicemq.stringMap" . | nindent 4 }}
     {{- end }}
 spec:
   selector:

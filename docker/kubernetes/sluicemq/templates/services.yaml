@@ -3,9 +3,9 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "sluicemq.labels" . | nindent 4 }}
-  annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
+  annotations: {{- include "sluicemq.stringMap" .Values.service.annotations | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "sluicemq.selector" . | nindent 4 }}
@@ -20,7 +20,8 @@ spec:
     - {name: metrics, port: {{ $ports.metrics }}, targetPort: metrics}
     {{- end }}
 ---
-# Names for the pods, also for those that are not ready: they must find each other first.
+# Gives each pod a DNS name. Pods that are not ready are included, because nodes must reach each
+# other to become ready.
 apiVersion: v1
 kind: Service
 metadata:

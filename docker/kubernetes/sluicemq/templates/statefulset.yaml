@@ -1,10 +1,18 @@
 {{- $name := include "sluicemq.fullname" . }}
 {{- $ports := .Values.service.ports }}
 {{- $auth := .Values.auth }}
+{{- $clustered := gt (int .Values.replicaCount) 1 }}
+{{- $grace := int .Values.terminationGracePeriodSeconds }}
+{{- $quorumWait := int (include "sluicemq.quorumWaitSeconds" .) }}
+{{- $management := get (.Values.configuration | default dict) "management" | default dict }}
+{{- $pathPrefix := include "sluicemq.text" $management.path_prefix | trimAll "/" }}
+{{- if and $clustered (eq (toString .Values.podManagementPolicy) "OrderedReady") }}
+{{- fail "podManagementPolicy OrderedReady cannot start a cluster, because the first pod is not ready without the others; use Parallel" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "sluicemq.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-headless
@@ -18,31 +26,35 @@ spec:
       labels:
         {{- include "sluicemq.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
+        {{- include "sluicemq.stringMap" . | nindent 8 }}
         {{- end }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- /* Some settings need a restart. Policies reload live, so they have no checksum. */}}
+      {{- $checksum := dict "checksum/configuration" (toYaml .Values.configuration | sha256sum) }}
+      {{- $annotations := mergeOverwrite $checksum (.Values.podAnnotations | default dict) }}
+      annotations: {{- include "sluicemq.stringMap" $annotations | nindent 8 }}
     spec:
       {{- with .Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ if kindIs "map" . }}{{ include "sluicemq.string" .name }}{{ else }}{{ include "sluicemq.string" . }}{{ end }}
+        {{- end }}
       {{- end }}
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add $grace $quorumWait }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ include "sluicemq.string" . }}
       {{- end }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- if .Values.affinity }}
       affinity: {{- toYaml .Values.affinity | nindent 8 }}
-      {{- else if eq .Values.podAntiAffinityPreset "hard" }}
+      {{- else if eq (toString .Values.podAntiAffinityPreset) "hard" }}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {{- include "sluicemq.selector" . | nindent 18 }}
-      {{- else if eq .Values.podAntiAffinityPreset "soft" }}
+      {{- else if eq (toString .Values.podAntiAffinityPreset) "soft" }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -53,7 +65,7 @@ spec:
                   matchLabels: {{- include "sluicemq.selector" . | nindent 20 }}
       {{- end }}
       {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
+      nodeSelector: {{- include "sluicemq.stringMap" . | nindent 8 }}
       {{- end }}
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
@@ -63,39 +75,37 @@ spec:
       {{- end }}
       containers:
         - name: sluicemq
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+          image: "{{ .Values.image.repository }}:{{ include "sluicemq.text" .Values.image.tag }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}
-          {{- if gt (int .Values.replicaCount) 1 }}
-          # A pod's number is the last part of its name; nodes count from 1.
+          {{- if $clustered }}
+          # The node number is the pod's ordinal, the last part of its name, plus one.
           command: ["/bin/sh", "-c"]
           args:
             - export SLUICEMQ__CLUSTER__NODE=$((${HOSTNAME##*-} + 1));
               exec /usr/bin/sluicemq --config /etc/sluicemq/broker.yaml
           {{- end }}
           env:
-            - {name: RABBITMQ_DEFAULT_USER, value: {{ $auth.username | quote }}}
+            - {name: RABBITMQ_DEFAULT_USER, value: {{ include "sluicemq.string" $auth.username }}}
             - name: RABBITMQ_DEFAULT_PASS
               valueFrom:
                 secretKeyRef:
-                  name: {{ $auth.existingPasswordSecret | default $name }}
-                  key: {{ $auth.existingSecretPasswordKey }}
-            {{- if gt (int .Values.replicaCount) 1 }}
+                  name: {{ include "sluicemq.string" ($auth.existingPasswordSecret | default $name) }}
+                  key: {{ include "sluicemq.string" $auth.existingSecretPasswordKey }}
+            {{- if $clustered }}
             - {name: SLUICEMQ__CLUSTER__NODES, value: {{ include "sluicemq.nodes" . | quote }}}
             - {name: SLUICEMQ__LISTENERS__CLUSTER, value: "{{ $ports.dist }}"}
             - name: SLUICEMQ__CLUSTER__SECRET
               valueFrom:
                 secretKeyRef:
-                  name: {{ $auth.existingErlangSecret | default $name }}
-                  key: {{ $auth.existingSecretErlangKey }}
+                  name: {{ include "sluicemq.string" ($auth.existingErlangSecret | default $name) }}
+                  key: {{ include "sluicemq.string" $auth.existingSecretErlangKey }}
             {{- end }}
-            # Less than the grace period, of which the pre-stop hook has its share.
-            - name: SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT
-              value: "{{ max 1 (sub (sub (int .Values.terminationGracePeriodSeconds) (int .Values.preStopSeconds)) 5) }}s"
+            - {name: SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT, value: "{{ include "sluicemq.drainSeconds" . }}s"}
             - {name: SLUICEMQ__LISTENERS__AMQP, value: "{{ $ports.amqp }}"}
             - {name: SLUICEMQ__LISTENERS__MANAGEMENT, value: "{{ $ports.manager }}"}
             - {name: SLUICEMQ__LISTENERS__METRICS, value: "{{ $ports.metrics }}"}
-            - {name: SLUICECTL_URL, value: "http://127.0.0.1:{{ $ports.manager }}"}
+            - {name: SLUICECTL_URL, value: "http://127.0.0.1:{{ $ports.manager }}{{ with $pathPrefix }}/{{ . }}{{ end }}"}
             - {name: SLUICECTL_HEALTH_URL, value: "http://127.0.0.1:{{ $ports.metrics }}"}
             - {name: SLUICEMQ__POLICIES__PATH, value: /etc/sluicemq-policies}
             {{- if $auth.tls.enabled }}
@@ -105,7 +115,7 @@ spec:
             - {name: SLUICEMQ__TLS__PRIVATE_KEY, value: /etc/sluicemq-tls/tls.key}
             {{- end }}
             {{- with .Values.extraEnvVars }}
-            {{- toYaml . | nindent 12 }}
+            {{- include "sluicemq.environment" . | nindent 12 }}
             {{- end }}
           ports:
             - {name: amqp, containerPort: {{ $ports.amqp }}}
@@ -118,14 +128,27 @@ spec:
             {{- end }}
           livenessProbe:
             httpGet: {path: /healthz/live, port: metrics}
-            {{- toYaml .Values.livenessProbe | nindent 12 }}
+            {{- $liveness := deepCopy (.Values.livenessProbe | default dict) }}
+            {{- if $quorumWait }}
+            {{- /* A broker that hangs is restarted without the extra time for the quorum wait. */}}
+            {{- $liveness = merge $liveness (dict "terminationGracePeriodSeconds" (max 1 $grace)) }}
+            {{- end }}
+            {{- with $liveness }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           readinessProbe:
             httpGet: {path: /healthz/ready, port: metrics}
-            {{- toYaml .Values.readinessProbe | nindent 12 }}
+            {{- with .Values.readinessProbe }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           lifecycle:
             preStop:
-              # Services stop sending clients here before the broker says goodbye to its own.
-              exec: {command: ["/bin/sh", "-c", "sleep {{ .Values.preStopSeconds }}"]}
+              exec:
+                command:
+                  - /bin/sh
+                  - -c
+                  - |-
+                    {{- include "sluicemq.preStop" . | nindent 20 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/sluicemq}
@@ -136,12 +159,12 @@ spec:
             {{- end }}
       volumes:
         - name: configuration
-          configMap: {name: {{ $name }}}
+          configMap: {name: {{ $name | quote }}}
         - name: policies
           configMap: {name: {{ $name }}-policies}
         {{- if $auth.tls.enabled }}
         - name: tls
-          secret: {secretName: {{ required "auth.tls.existingSecret names the secret of the certificate" $auth.tls.existingSecret }}}
+          secret: {secretName: {{ required "auth.tls.enabled needs a certificate; set auth.tls.existingSecret to the Secret that holds it" $auth.tls.existingSecret | include "sluicemq.string" }}}
         {{- end }}
         {{- if not .Values.persistence.enabled }}
         - name: data
@@ -154,8 +177,8 @@ spec:
       spec:
         accessModes: {{- toYaml .Values.persistence.accessModes | nindent 10 }}
         {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ . }}
+        storageClassName: {{ include "sluicemq.string" . }}
         {{- end }}
         resources:
-          requests: {storage: {{ .Values.persistence.size }}}
+          requests: {storage: {{ include "sluicemq.string" .Values.persistence.size }}}
   {{- end }}

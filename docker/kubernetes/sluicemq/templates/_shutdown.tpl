@@ -1,0 +1,54 @@
+{{/*
+A pod stops in three steps: the preStop hook sleeps, the hook waits for quorum, and the broker
+drains after SIGTERM. The pod's grace period covers all three.
+*/}}
+
+{{/*
+The longest wait for quorum, in seconds. It is 0 when replica groups have fewer than three members:
+their majority needs every member, so the wait could never succeed.
+*/}}
+{{- define "sluicemq.quorumWaitSeconds" -}}
+{{- $cluster := get (.Values.configuration | default dict) "cluster" | default dict -}}
+{{- $members := min (int .Values.replicaCount) (int ($cluster.group_size | default 3)) -}}
+{{- /* `helm upgrade --reuse-values` from chart 0.1.0 leaves the value unset. */ -}}
+{{- $seconds := include "sluicemq.text" .Values.quorumWaitSeconds | default "300" -}}
+{{- if not (regexMatch "^(0|[1-9][0-9]{0,8})$" $seconds) -}}
+{{- fail (printf "quorumWaitSeconds is %s; set a whole number of seconds from 0 (no wait) to 999999999" $seconds) -}}
+{{- end -}}
+{{- ternary $seconds "0" (ge $members 3) -}}
+{{- end -}}
+
+{{/* The time that the broker gets after SIGTERM. It ends five seconds before SIGKILL. */}}
+{{- define "sluicemq.drainSeconds" -}}
+{{- max 1 (sub (int .Values.terminationGracePeriodSeconds) (add (int .Values.preStopSeconds) 5)) -}}
+{{- end -}}
+
+{{/*
+The preStop script.
+
+The sleep lets Services stop routing new clients to the pod. The quorum check comes last, so that
+it also sees a pod that began to stop shortly before this one.
+
+`await_online_quorum_plus_one` gives up after two minutes, so the script repeats it. The script
+ends early if the broker's HTTP API does not answer, as during a start. Kubernetes reports a failed
+hook as a FailedPreStopHook event and then sends SIGTERM.
+*/}}
+{{- define "sluicemq.preStop" -}}
+{{- $wait := int (include "sluicemq.quorumWaitSeconds" .) -}}
+sleep {{ include "sluicemq.text" .Values.preStopSeconds | default "0" }}
+{{- if $wait }}
+left={{ $wait }}
+deadline=$(($(date +%s) + left))
+while [ "$left" -gt 0 ]; do
+  timeout "$left" rabbitmq-upgrade await_online_quorum_plus_one && exit 0
+  if ! sluicectl --timeout 3 whoami >/dev/null; then
+    echo "stopping without the quorum check: the broker's HTTP API cannot be queried" >&2
+    exit 1
+  fi
+  sleep 1
+  left=$((deadline - $(date +%s)))
+done
+echo "stopping after quorumWaitSeconds ({{ $wait }}) although quorum queues still need this node; check the other pods" >&2
+exit 1
+{{- end }}
+{{- end -}}
