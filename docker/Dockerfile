@@ -1,18 +1,18 @@
-# The image of SluiceMQ: the broker and sluicectl on a small base, any user id, nothing written
-# outside the data folder.
+# The SluiceMQ image: the broker and sluicectl on a small base. It runs under any user id and
+# writes only to its data directory. Build it from the root of the repository:
 #
 #   docker build -f docker/Dockerfile -t sluicemq .
 #
-# RUST_IMAGE  where the programs are built; its C library must not be newer than that of BASE_IMAGE
-# BASE_IMAGE  what they run on: a C library of glibc's kind and a shell
-# BINARIES    the stage or image that /out/sluicemq, /out/sluicectl and /out/lib are taken from:
-#             `build` makes them, another image may bring them ready-made
+# RUST_IMAGE  The image that compiles the programs. Its glibc must not be newer than BASE_IMAGE's.
+# BASE_IMAGE  The image that they run on. It needs glibc and a shell.
+# BINARIES    The stage or image that provides /out/sluicemq, /out/sluicectl and /out/lib. Name an
+#             image of your own to use prebuilt programs and skip the `build` stage.
 ARG RUST_IMAGE=rust:1.95-slim-bookworm
 ARG BASE_IMAGE=busybox:1.37-glibc
 ARG BINARIES=build
 
-# What the dependencies are decided by, and nothing else: this layer's content, and with it the
-# next stage's cache, changes with the manifests only.
+# Replaces the sources with stubs. The result changes only when a manifest or the list of targets
+# does, so the compiled dependencies stay cached when the code changes.
 FROM ${RUST_IMAGE} AS manifests
 COPY . /src
 RUN sh /src/docker/stub-sources /src
@@ -20,11 +20,12 @@ RUN sh /src/docker/stub-sources /src
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src
 COPY --from=manifests /src /src
-RUN cargo build --release --locked --package server --package cli
+RUN cargo build --release --locked --package sluicemq --package sluicectl
 COPY . .
-# Stubs may be younger than the sources that replace them.
+# Cargo compares modification times, and the real sources may be older than the compiled stubs.
+# libgcc_s is the only library that the programs need and the base image lacks.
 RUN find crates -name '*.rs' -exec touch {} + \
- && cargo build --release --locked --package server --package cli \
+ && cargo build --release --locked --package sluicemq --package sluicectl \
  && mkdir -p /out/lib \
  && cp target/release/sluicemq target/release/sluicectl /out/ \
  && strip /out/sluicemq /out/sluicectl \
@@ -38,22 +39,25 @@ LABEL org.opencontainers.image.title="SluiceMQ" \
 COPY --from=binaries /out/lib/ /usr/lib/
 COPY --from=binaries /out/sluicemq /out/sluicectl /usr/bin/
 COPY docker/broker.yaml /etc/sluicemq/broker.yaml
-# The names that existing compose files, probes and people type.
-RUN for name in rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-upgrade rabbitmqadmin; do \
+# Running both programs fails the build if a shared library is missing or a stub was copied.
+# The links let scripts and probes written for RabbitMQ's image call sluicectl unchanged.
+RUN sluicemq --version | grep sluicemq \
+ && sluicectl --version | grep sluicectl \
+ && for name in rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-upgrade rabbitmqadmin; do \
       ln -s sluicectl "/usr/bin/$name"; \
     done \
  && mkdir -p /var/lib/sluicemq /etc/rabbitmq \
  && chmod 1777 /var/lib/sluicemq
-# DRAIN_TIMEOUT: within the 10 s that engines wait after TERM unless they are told otherwise.
+# The drain timeout is shorter than the 10 s that engines wait by default between TERM and KILL.
 ENV SLUICEMQ__NODE__DATA_DIR=/var/lib/sluicemq \
     SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT=8s
 WORKDIR /var/lib/sluicemq
 VOLUME /var/lib/sluicemq
-# AMQP, AMQP over TLS, HTTP API, the same over TLS, metrics and health, other nodes.
+# AMQP, AMQP over TLS, HTTP API, HTTP API over TLS, metrics and health, links between nodes.
 EXPOSE 5672 5671 15672 15671 15692 25672
 USER 10001:10001
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
   CMD ["/usr/bin/sluicectl", "health", "ready"]
-# A rabbitmq.conf that is mounted where RabbitMQ's image has it counts, too.
+# The broker also reads a rabbitmq.conf mounted in /etc/rabbitmq, where RabbitMQ's image has it.
 ENTRYPOINT ["/usr/bin/sluicemq", "--config", "/etc/sluicemq/broker.yaml", "--rabbitmq-conf", "/etc/rabbitmq"]
