@@ -1,7 +1,9 @@
-# The image's configuration: defaults, but for what a container needs. Mount a folder over
-# /etc/sluicemq to bring your own (broker.yaml, conf.d/*.yaml, policies.yaml or policies.d/*.yaml);
-# files are read again when they change. Every key: config/broker.yaml in the sources.
+# The image's configuration: only the settings that differ in a container. To use your own, mount a
+# directory over /etc/sluicemq with broker.yaml and, optionally, conf.d/*.yaml, policies.yaml or
+# policies.d/*.yaml. The broker reloads these files when they change. config/broker.yaml in the
+# repository describes every key.
 auth:
-  # Inside a container every client comes from elsewhere, so guest may, too, as in RabbitMQ's
-  # image. Set RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS where others reach the ports.
+  # Clients never reach a container over loopback, so guest may log in from any address, as in
+  # RabbitMQ's image. Set RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS if other machines can
+  # reach the ports.
   loopback_users: []

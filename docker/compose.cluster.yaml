@@ -1,9 +1,10 @@
-# Three brokers that form a cluster; it outlives the loss of one.
+# A cluster of three brokers, which keeps working when one of them is down.
 #
 #   SLUICEMQ_SECRET=$(openssl rand -hex 24) docker compose -f docker/compose.cluster.yaml up
 #
-# Ports of the three on this machine: AMQP 5672, 5673, 5674, HTTP 15672, 15673, 15674. With
-# `--profile monitoring` Prometheus (9090) and Grafana (3000) come up beside them.
+# The nodes publish AMQP on ports 5672, 5673 and 5674 and HTTP on 15672, 15673 and 15674.
+# `--profile monitoring` adds Prometheus (9090) and Grafana (3000). docs/containers.md lists the
+# variables.
 x-node: &node
   image: ${SLUICEMQ_IMAGE:-sluicemq}
   build:
@@ -11,6 +12,7 @@ x-node: &node
     dockerfile: docker/Dockerfile
   read_only: true
   restart: unless-stopped
+  # Longer than the image's drain timeout of 8 s, so that a node stops before it is killed.
   stop_grace_period: 15s
 
 x-environment: &environment
@@ -18,7 +20,7 @@ x-environment: &environment
   RABBITMQ_DEFAULT_PASS: ${SLUICEMQ_PASSWORD:-guest}
   SLUICEMQ__LISTENERS__CLUSTER: "25672"
   SLUICEMQ__CLUSTER__NODES: "1@node1:25672,2@node2:25672,3@node3:25672"
-  SLUICEMQ__CLUSTER__SECRET: ${SLUICEMQ_SECRET:?the nodes of a cluster need a secret that they share}
+  SLUICEMQ__CLUSTER__SECRET: ${SLUICEMQ_SECRET:?set SLUICEMQ_SECRET to a random string that the nodes will share}
 
 services:
   node1:

@@ -1,8 +1,8 @@
-# One broker in a container: data in a volume, policies from this folder.
+# One broker, with its data in a volume and its policies from docker/policies.d.
 #
 #   docker compose -f docker/compose.yaml up
 #
-# The first time it builds the image.
+# The first run builds the image. docs/containers.md lists the variables.
 services:
   broker:
     image: ${SLUICEMQ_IMAGE:-sluicemq}
@@ -11,10 +11,10 @@ services:
       dockerfile: docker/Dockerfile
     hostname: broker
     read_only: true
-    # More than the drain time of the image.
+    # Longer than the image's drain timeout of 8 s, so that the broker stops before it is killed.
     stop_grace_period: 15s
     environment:
-      # An explicit user is made on an empty data folder; guest is not made then.
+      # The first user. It is created only when the data volume is empty.
       RABBITMQ_DEFAULT_USER: ${SLUICEMQ_USER:-guest}
       RABBITMQ_DEFAULT_PASS: ${SLUICEMQ_PASSWORD:-guest}
     ports:
@@ -23,7 +23,8 @@ services:
       - "${SLUICEMQ_BIND:-127.0.0.1}:${SLUICEMQ_METRICS_PORT:-15692}:15692"
     volumes:
       - data:/var/lib/sluicemq
-      # A folder, not a file: an editor that replaces a file is seen through a folder only.
+      # Mount the directory: with a single mounted file, the container keeps the old contents
+      # when an editor replaces that file.
       - ${SLUICEMQ_POLICIES:-./policies.d}:/etc/sluicemq/policies.d:ro
 volumes:
   data:

@@ -1,5 +1,5 @@
-# Policies of the broker in the container; change the file and they are in force within a second.
-# Every key: config/policies.yaml.
+# Example policies for the compose files. The broker applies changes to this file within a second.
+# config/policies.yaml describes every key.
 vhosts:
   /:
     policies:
