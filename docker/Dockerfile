@@ -31,7 +31,9 @@ RUN find crates -name '*.rs' -exec touch {} + \
  && strip /out/sluicemq /out/sluicectl \
  && cp "$(gcc -print-file-name=libgcc_s.so.1)" /out/lib/
 
-FROM ${BINARIES} AS binaries
+# The default is repeated because buildah 1.28 ignores ARG defaults when it looks for unused
+# stages, and would skip `build`.
+FROM ${BINARIES:-build} AS binaries
 
 FROM ${BASE_IMAGE} AS final
 LABEL org.opencontainers.image.title="SluiceMQ" \
