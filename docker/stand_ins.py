@@ -1,0 +1,131 @@
+"""Makes root file systems that stand in for the Dockerfile's RUST_IMAGE and BASE_IMAGE.
+
+They come from Debian packages and the local Rust toolchain, so that the image can be built without
+an image registry. Each has no more tools or libraries than the image that it replaces: a build that
+needs more must fail here too.
+"""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+# busybox:glibc has only these parts of glibc. It lacks libdl, librt and libgcc_s.
+BASE_LIBRARIES = [
+    "ld-linux*.so.*",
+    "libc.so.*",
+    "libm.so.*",
+    "libnss_*.so.*",
+    "libpthread.so.*",
+    "libresolv.so.*",
+]
+# rust:slim is Debian's essential packages and the last three. Selecting usr-is-merged, where the
+# release has it, keeps apt from choosing usrmerge, which brings all of Perl.
+RUST_PACKAGES = [
+    "?essential",
+    "?exact-name(usr-is-merged)",
+    "ca-certificates",
+    "gcc",
+    "libc6-dev",
+]
+# Build scripts often look for these, and rust:slim has none of them.
+ABSENT_TOOLS = ["clang", "cmake", "g++", "git", "make", "pkg-config", "python3"]
+CARGO_HOME = "usr/local/cargo"
+PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+class UnavailableError(Exception):
+    """This machine cannot provide the packages or tools for a stand-in."""
+
+
+def make_base(root: Path) -> list[str]:
+    """Fills a new directory like busybox:glibc. Returns the image's environment."""
+    for name in ["bin", "dev", "etc", "lib", "proc", "sys", "tmp", "usr/bin", "var"]:
+        (root / name).mkdir(parents=True)
+    (root / "tmp").chmod(0o1777)
+    (root / "lib64").symlink_to("lib")
+    with tempfile.TemporaryDirectory(dir=root.parent) as directory:
+        archives, unpacked = Path(directory), Path(directory) / "unpacked"
+        _apt_get(archives, "download", "libc6", "busybox")
+        _unpack(archives, unpacked)
+        libraries = next(unpacked.rglob("libc.so.6")).parent
+        for pattern in BASE_LIBRARIES:
+            for library in libraries.glob(pattern):
+                shutil.copy(library, root / "lib")
+        shutil.copy(next(unpacked.glob("**/bin/busybox")), root / "bin")
+    for applet in set(_output(root, str(root / "bin" / "busybox"), "--list").split()) - {"busybox"}:
+        (root / "bin" / applet).symlink_to("busybox")
+    return [PATH]
+
+
+def make_rust(root: Path, workspace: Path) -> list[str]:
+    """Fills a new directory like rust:slim, plus the crates that the workspace depends on.
+
+    Cargo is configured to work offline there. Returns the image's environment.
+    """
+    if not shutil.which("cargo"):
+        raise UnavailableError("cargo is not installed")
+    with tempfile.TemporaryDirectory(dir=root.parent) as directory:
+        archives = Path(directory)
+        (archives / "partial").mkdir()
+        # With an empty status file apt downloads every dependency, installed here or not.
+        _apt_get(
+            archives,
+            "install",
+            "--yes",
+            "--download-only",
+            "--no-install-recommends",
+            "--option=Dir::State::status=/dev/null",
+            f"--option=Dir::Cache::archives={archives}",
+            "--option=Debug::NoLocking=true",
+            *RUST_PACKAGES,
+        )
+        _unpack(archives, root)
+    # The package's installation script, which is not run, would create this link.
+    (root / "usr" / "bin" / "cc").symlink_to("gcc")
+    _copy_toolchain(root / "usr" / "local", workspace)
+    _copy_crates(root / CARGO_HOME, workspace)
+    extra = [tool for tool in ABSENT_TOOLS if os.path.lexists(root / "usr" / "bin" / tool)]
+    if extra:
+        raise RuntimeError(f"the stand-in has {extra}, which rust:slim lacks; check RUST_PACKAGES")
+    return [PATH, f"CARGO_HOME=/{CARGO_HOME}"]
+
+
+def _copy_toolchain(prefix: Path, workspace: Path) -> None:
+    sysroot = Path(_output(workspace, "rustc", "--print", "sysroot"))
+    host = _output(workspace, "rustc", "--print", "host-tuple")
+    shutil.copytree(sysroot / "lib" / "rustlib" / host, prefix / "lib" / "rustlib" / host)
+    (prefix / "bin").mkdir(exist_ok=True)
+    for pattern in ["bin/cargo", "bin/rustc", "lib/librustc_driver*", "lib/libLLVM*"]:
+        for file in sysroot.glob(pattern):
+            shutil.copy(file, prefix / file.relative_to(sysroot))
+
+
+def _copy_crates(cargo_home: Path, workspace: Path) -> None:
+    _output(workspace, "cargo", "fetch", "--locked")
+    local_home = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"))
+    for name in ["cache", "index"]:
+        shutil.copytree(local_home / "registry" / name, cargo_home / "registry" / name)
+    (cargo_home / "config.toml").write_text("[net]\noffline = true\n")
+
+
+def _apt_get(directory: Path, *arguments: str) -> None:
+    if not shutil.which("apt-get"):
+        raise UnavailableError("apt-get is not installed")
+    try:
+        _output(directory, "apt-get", "-qq", *arguments)
+    except RuntimeError as error:
+        raise UnavailableError(" ".join(str(error).split())) from error
+
+
+def _unpack(archives: Path, root: Path) -> None:
+    for archive in sorted(archives.glob("*.deb")):
+        _output(archives, "dpkg-deb", "--extract", str(archive), str(root))
+
+
+def _output(directory: Path, *command: str) -> str:
+    result = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        raise RuntimeError(f"`{' '.join(command)}` failed: {result.stderr.strip()}")
+    return result.stdout.strip()
