@@ -1,21 +1,29 @@
 //! A machine as openraft sees it: entries applied in order, snapshots, and who leads.
+//!
+//! [`Adapter`] reaches the machine through the trait object [`Applier`] and has no type parameter.
+//! With one, openraft's core would be compiled again for every kind of machine, in the crate that
+//! defines the machine.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use openraft::error::Fatal;
 use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use openraft::{Config, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::arriving::Spool;
 use super::group::Shared;
+use super::log::RaftLog;
+use super::network::Network;
 use super::pending::{Outcome, Pending, Source};
 use super::types::{
-    Chunks, Command, Entry, LogId, SnapshotMeta, SnapshotSource, StorageError, StoredMembership,
-    TypeConfig,
+    Chunks, Command, Entry, LogId, Raft, SnapshotMeta, SnapshotSource, StorageError,
+    StoredMembership, TypeConfig,
 };
 use crate::group::NodeId;
 use crate::machine::{CommittedEntry, SnapshotMachine};
@@ -28,22 +36,37 @@ const NEWS_TIME_MAX: Duration = Duration::from_secs(5);
 const NEWS_LOOK: Duration = Duration::from_millis(5);
 
 /// What was applied, for openraft.
-pub(super) struct Adapter<M: SnapshotMachine> {
-    shared: Arc<Shared<M>>,
+pub(super) struct Adapter {
+    group: Arc<dyn Applier>,
     applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
     awaits_since: Option<Instant>,
 }
 
-impl<M: SnapshotMachine> Clone for Adapter<M> {
+impl Clone for Adapter {
     fn clone(&self) -> Self {
         Self {
-            shared: Arc::clone(&self.shared),
+            group: Arc::clone(&self.group),
             applied: self.applied.clone(),
             membership: self.membership.clone(),
             awaits_since: None,
         }
     }
+}
+
+/// What [`Adapter`] needs of a group and its machine.
+pub(super) trait Applier: SnapshotSource {
+    fn log(&self) -> &RaftLog;
+    /// The last entry that the machine's checkpoints cover, and the members at that entry.
+    fn checkpointed(&self) -> (Option<LogId>, StoredMembership);
+    fn is_leader(&self) -> bool;
+    /// See `StateMachine::awaits_news`.
+    fn awaits_news(&self) -> bool;
+    /// Applies one entry, whose command is `None` if it is openraft's own, and publishes its id.
+    fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>);
+    /// Replaces the machine's state by a snapshot. Blocks.
+    fn install(&self, index: u64, chunks: Spool) -> Result<(), String>;
+    fn set_applied_index(&self, index: u64);
 }
 
 /// What this node is, as the machine was told last.
@@ -73,75 +96,6 @@ impl<M: SnapshotMachine> Shared<M> {
         }
         self.letting_go.store(false, Ordering::Release);
     }
-}
-
-impl<M: SnapshotMachine> Adapter<M> {
-    pub(super) fn new(
-        shared: Arc<Shared<M>>,
-        covered: Option<LogId>,
-        membership: StoredMembership,
-    ) -> Self {
-        let (applied, followed) = watch::channel(covered);
-        shared.log.keep_for(followed);
-        Self {
-            shared,
-            applied,
-            membership,
-            awaits_since: None,
-        }
-    }
-
-    fn apply_entry(&mut self, entry: Entry) {
-        let log_id = entry.log_id;
-        let shared = Arc::clone(&self.shared);
-        let mut standing = shared.standing.lock();
-        if NodeId(log_id.leader_id.node_id) == shared.links.node() {
-            standing.own_term = log_id.leader_id.term;
-        }
-        shared.settle_standing(&mut standing);
-        let mut source = None;
-        match entry.payload {
-            EntryPayload::Normal(command) => {
-                source = take_source::<M>(&command);
-                self.apply_batch(log_id, command, &standing, &mut source);
-            }
-            EntryPayload::Blank => {}
-            EntryPayload::Membership(membership) => {
-                self.membership = StoredMembership::new(Some(log_id), membership);
-            }
-        }
-        drop(standing);
-        self.applied.send_replace(Some(log_id));
-        shared
-            .applied_index
-            .store(log_id.index + 1, Ordering::Release);
-        if let Some(Source::Here { .. }) = source {
-            shared.in_flight.fetch_sub(1, Ordering::AcqRel);
-            shared.tell_observer();
-        }
-    }
-
-    /// A majority may have an entry before this node's own disk has it. The machine must know where
-    /// it lies: what is not on disk needs no end in the log either.
-    async fn on_own_disk(&self, index: u64) {
-        let end = Instant::now() + OWN_DISK_TIME_MAX;
-        while self.shared.log.position(index).is_none() && Instant::now() < end {
-            tokio::time::sleep(OWN_DISK_LOOK).await;
-        }
-    }
-
-    /// See `StateMachine::awaits_news`. A leader has clients who wait for it.
-    async fn await_news(&mut self) {
-        let shared = &self.shared;
-        while shared.machine.awaits_news() {
-            let since = *self.awaits_since.get_or_insert_with(Instant::now);
-            if since.elapsed() > NEWS_TIME_MAX || shared.leading_term().is_some() {
-                return;
-            }
-            tokio::time::sleep(NEWS_LOOK).await;
-        }
-        self.awaits_since = None;
-    }
 
     fn apply_batch(
         &self,
@@ -157,15 +111,122 @@ impl<M: SnapshotMachine> Adapter<M> {
         let entry = CommittedEntry {
             index: log_id.index + 1,
             payload: command.payload,
-            at: self.shared.log.position(log_id.index),
+            at: self.log.position(log_id.index),
             leading: standing.leading && log_id.leader_id.term == standing.own_term,
             from_elsewhere: matches!(source, Some(Source::Node { .. })),
         };
-        let answer = self.shared.machine.apply(entry, contexts);
+        let answer = self.machine.apply(entry, contexts);
         if let Some(Source::Node { node, number }) = source {
             let outcome = Outcome::Committed(answer);
-            self.shared.tell(*node, *number, &outcome);
+            self.tell(*node, *number, &outcome);
         }
+    }
+}
+
+impl<M: SnapshotMachine> Applier for Shared<M> {
+    fn log(&self) -> &RaftLog {
+        &self.log
+    }
+
+    fn checkpointed(&self) -> (Option<LogId>, StoredMembership) {
+        self.log.covered(self.covered.load(Ordering::Acquire))
+    }
+
+    fn is_leader(&self) -> bool {
+        self.leading_term().is_some()
+    }
+
+    fn awaits_news(&self) -> bool {
+        self.machine.awaits_news()
+    }
+
+    fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>) {
+        let mut standing = self.standing.lock();
+        if NodeId(id.leader_id.node_id) == self.links.node() {
+            standing.own_term = id.leader_id.term;
+        }
+        self.settle_standing(&mut standing);
+        let mut source = None;
+        if let Some(command) = command {
+            source = take_source::<M>(&command);
+            self.apply_batch(id, command, &standing, &mut source);
+        }
+        drop(standing);
+        applied.send_replace(Some(id));
+        self.set_applied_index(id.index + 1);
+        if let Some(Source::Here { .. }) = source {
+            self.in_flight.fetch_sub(1, Ordering::AcqRel);
+            self.tell_observer();
+        }
+    }
+
+    fn install(&self, index: u64, chunks: Spool) -> Result<(), String> {
+        let installed = self.machine.install(index, &mut chunks.read());
+        installed.map_err(|error| error.to_string())
+    }
+
+    fn set_applied_index(&self, index: u64) {
+        self.applied_index.store(index, Ordering::Release);
+    }
+}
+
+impl Adapter {
+    pub(super) fn new(group: Arc<dyn Applier>) -> Self {
+        let (covered, membership) = group.checkpointed();
+        let (applied, followed) = watch::channel(covered);
+        group.log().keep_for(followed);
+        Self {
+            group,
+            applied,
+            membership,
+            awaits_since: None,
+        }
+    }
+
+    /// Starts openraft on this machine. The future is boxed so that it is compiled in this crate:
+    /// the body of an `async fn` is compiled where it is awaited.
+    #[inline(never)]
+    pub(super) fn start_raft(
+        self,
+        node: NodeId,
+        config: Config,
+        network: Network,
+    ) -> BoxFuture<'static, Result<Raft, Fatal<u64>>> {
+        let log = self.group.log().clone();
+        Box::pin(Raft::new(node.0, Arc::new(config), network, log, self))
+    }
+
+    fn apply_entry(&mut self, entry: Entry) {
+        let command = match entry.payload {
+            EntryPayload::Normal(command) => Some(command),
+            EntryPayload::Blank => None,
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                None
+            }
+        };
+        self.group.apply(entry.log_id, command, &self.applied);
+    }
+
+    /// A majority may have an entry before this node's own disk has it. The machine must know where
+    /// it lies: what is not on disk needs no end in the log either.
+    async fn on_own_disk(&self, index: u64) {
+        let end = Instant::now() + OWN_DISK_TIME_MAX;
+        while self.group.log().position(index).is_none() && Instant::now() < end {
+            tokio::time::sleep(OWN_DISK_LOOK).await;
+        }
+    }
+
+    /// See `StateMachine::awaits_news`. A leader has clients who wait for it.
+    async fn await_news(&mut self) {
+        while self.group.awaits_news() {
+            let since = *self.awaits_since.get_or_insert_with(Instant::now);
+            if since.elapsed() > NEWS_TIME_MAX || self.group.is_leader() {
+                return;
+            }
+            tokio::time::sleep(NEWS_LOOK).await;
+        }
+        self.awaits_since = None;
     }
 
     fn meta(&self, last_log_id: Option<LogId>, last_membership: StoredMembership) -> SnapshotMeta {
@@ -191,20 +252,19 @@ impl<M: SnapshotMachine> SnapshotSource for Shared<M> {
     }
 }
 
-impl<M: SnapshotMachine> RaftSnapshotBuilder<TypeConfig> for Adapter<M> {
+impl RaftSnapshotBuilder<TypeConfig> for Adapter {
     /// Copies nothing: what the machine's own checkpoints cover needs no log any more. A member that
     /// lags gets the state as it is then.
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
-        let covered = self.shared.covered.load(Ordering::Acquire);
-        let (last_log_id, membership) = self.shared.log.covered(covered);
+        let (last_log_id, membership) = self.group.checkpointed();
         Ok(Snapshot {
             meta: self.meta(last_log_id, membership),
-            snapshot: Box::new(Chunks::Live(self.shared.clone())),
+            snapshot: Box::new(Chunks::Live(self.group.clone())),
         })
     }
 }
 
-impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
+impl RaftStateMachine<TypeConfig> for Adapter {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
@@ -251,20 +311,19 @@ impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
         let (Some(log_id), Chunks::Received(chunks)) = (meta.last_log_id, *snapshot) else {
             return Err(fault("a snapshot arrived without its state".to_owned()));
         };
-        let shared = Arc::clone(&self.shared);
+        let group = Arc::clone(&self.group);
         let index = log_id.index + 1;
-        let installing =
-            tokio::task::spawn_blocking(move || shared.machine.install(index, &mut chunks.read()));
+        let installing = tokio::task::spawn_blocking(move || group.install(index, chunks));
         let installed = installing.await.map_err(|error| fault(error.to_string()))?;
-        installed.map_err(|error| fault(error.to_string()))?;
+        installed.map_err(fault)?;
         let membership = meta.last_membership.clone();
-        self.shared
-            .log
+        self.group
+            .log()
             .installed(log_id, membership.clone())
             .await?;
         self.applied.send_replace(Some(log_id));
         self.membership = membership;
-        self.shared.applied_index.store(index, Ordering::Release);
+        self.group.set_applied_index(index);
         Ok(())
     }
 
@@ -275,7 +334,7 @@ impl<M: SnapshotMachine> RaftStateMachine<TypeConfig> for Adapter<M> {
         }
         Ok(Some(Snapshot {
             meta: self.meta(applied, self.membership.clone()),
-            snapshot: Box::new(Chunks::Live(self.shared.clone())),
+            snapshot: Box::new(Chunks::Live(self.group.clone())),
         }))
     }
 }

@@ -335,11 +335,8 @@ impl<M: SnapshotMachine> Shared<M> {
             followers: self.followers.clone(),
             sending: Arc::clone(&self.sending),
         };
-        let covered = self.covered.load(Ordering::Acquire);
-        let (last_log_id, membership) = self.log.covered(covered);
-        let adapter = Adapter::new(Arc::clone(self), last_log_id, membership);
-        let node = self.links.node().0;
-        let raft = Raft::new(node, Arc::new(config), network, self.log.clone(), adapter)
+        let raft = Adapter::new(self.clone())
+            .start_raft(self.links.node(), config, network)
             .await
             .map_err(|error| error.to_string())?;
         let (sender, receiver) = mpsc::unbounded_channel();
