@@ -405,7 +405,6 @@ fn yaml_trap(value: &Value, shown: &str, expected: &str) -> Option<String> {
         Value::Bool(_) | Value::Number(_) if expected == "a text" => {
             Some(format!("write it in quotes: \"{shown}\""))
         }
-        Value::Bool(false) if expected.ends_with("or off") => Some("write off".to_owned()),
         Value::String(text) => string_trap(text, expected),
         _ => None,
     }
@@ -415,8 +414,7 @@ fn string_trap(text: &str, expected: &str) -> Option<String> {
     if expected == "true or false" && ["yes", "no", "on", "off", "y", "n"].contains(&text) {
         return Some("only true and false are truth values".to_owned());
     }
-    if expected.ends_with("or off") && ["no", "none", "never", "false", "disabled"].contains(&text)
-    {
+    if expected.ends_with("or off") && ["no", "none", "never", "disabled"].contains(&text) {
         return Some("write off".to_owned());
     }
     if !expected.starts_with("a whole number") || text.is_empty() {

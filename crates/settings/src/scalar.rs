@@ -54,8 +54,14 @@ impl ScalarError {
 /// Separates the two halves of a message that crosses serde, which carries text only.
 pub(crate) const HINT_MARK: &str = " (hint) ";
 
-/// Reads a scalar from YAML: a string by `FromStr`, a number by its digits. Everything else is a
-/// type error with the words of `EXPECTED`, so that `true` or `[]` is never taken for a text.
+/// Whether the text means `off`. Tools that read YAML 1.1, such as Helm, turn `off` into `false`.
+pub(crate) fn is_off(text: &str) -> bool {
+    matches!(text, "off" | "false")
+}
+
+/// Reads a scalar from YAML: a string by `FromStr`, a number by its digits, `false` as `off` where
+/// the type has that value. Everything else is a type error with the words of `EXPECTED`, so that
+/// `true` or `[]` is never taken for a text.
 macro_rules! serde_as_text {
     ($type:ty) => {
         impl serde::Serialize for $type {
@@ -76,6 +82,13 @@ macro_rules! serde_as_text {
 
                     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<$type, E> {
                         text.parse().map_err(|e| crate::scalar::across_serde(&e))
+                    }
+
+                    fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<$type, E> {
+                        let off = "off".parse().ok().filter(|_| !value);
+                        off.ok_or_else(|| {
+                            E::invalid_type(serde::de::Unexpected::Bool(value), &self)
+                        })
                     }
 
                     fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<$type, E> {
@@ -111,6 +124,22 @@ pub(crate) fn across_serde<E: serde::de::Error>(error: &ScalarError) -> E {
     E::custom(format!(
         "invalid value: {found:?}, expected {expected}{hint}"
     ))
+}
+
+/// Reads a log level, in which `false` stands for `off`.
+pub(crate) fn log_level<'de, D>(deserializer: D) -> Result<String, D::Error>
+where
+    D: serde::Deserializer<'de>,
+{
+    let level = match <serde_yaml::Value as serde::Deserialize>::deserialize(deserializer)? {
+        serde_yaml::Value::Bool(false) => "false".to_owned(),
+        other => serde::Deserialize::deserialize(other).map_err(serde::de::Error::custom)?,
+    };
+    Ok(if is_off(&level) {
+        "off".to_owned()
+    } else {
+        level
+    })
 }
 
 /// Reads a factor, or null for none. Options and variables give it as text.

@@ -302,6 +302,7 @@ pub struct Quorum {
 #[serde(default, deny_unknown_fields)]
 pub struct Log {
     /// Least level that is written, with exceptions for parts of the broker.
+    #[serde(deserialize_with = "crate::scalar::log_level")]
     pub level: String,
     /// Shape of the lines.
     pub format: LogFormat,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
-use super::{ScalarError, serde_as_text};
+use super::{ScalarError, is_off, serde_as_text};
 
 /// A listener's place, or that there is none.
 ///
@@ -33,7 +33,7 @@ impl FromStr for Listen {
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
         let fault = || ScalarError::new(text, Self::EXPECTED);
-        if text == "off" {
+        if is_off(text) {
             return Ok(Self::Off);
         }
         let port_text = text.strip_prefix(':').unwrap_or(text);

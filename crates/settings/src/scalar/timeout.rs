@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{ScalarError, Span, serde_as_text};
+use super::{ScalarError, Span, is_off, serde_as_text};
 
 /// When patience ends.
 ///
@@ -33,7 +33,7 @@ impl FromStr for Timeout {
     type Err = ScalarError;
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
-        if text == "off" {
+        if is_off(text) {
             return Ok(Self::Off);
         }
         let span = text.parse().map_err(|error: ScalarError| ScalarError {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{ScalarError, serde_as_text};
+use super::{ScalarError, is_off, serde_as_text};
 
 macro_rules! word {
     (
@@ -29,7 +29,7 @@ macro_rules! word {
             type Err = ScalarError;
 
             fn from_str(text: &str) -> Result<Self, ScalarError> {
-                match text {
+                match if is_off(text) { "off" } else { text } {
                     $($text => Ok(Self::$word),)+
                     _ => Err(ScalarError::new(text, Self::EXPECTED)),
                 }

@@ -229,10 +229,23 @@ fn the_words_that_other_yaml_readers_take_for_truth_values_stay_words() {
 }
 
 #[test]
+fn false_is_read_as_off_since_helm_turns_one_into_the_other() {
+    let with = |word: &str| {
+        load_text(&format!(
+            "listeners: {{metrics: {word}}}\nlimits: {{heartbeat: {word}}}\nlog: {{level: {word}}}\n\
+             quorum: {{consumer_timeout: {word}}}\ntls: {{client_certificates: {word}}}\n"
+        ))
+        .expect("no faults")
+    };
+    assert_eq!(with("false"), with("off"));
+    assert_eq!(with("'false'"), with("off"));
+}
+
+#[test]
 fn switching_off_with_another_word_is_explained() {
     check(
-        "listeners:\n  amqp: false\n",
-        &format!("broker.yaml:2:9: `listeners.amqp`: found false, expected {PLACE}; write off"),
+        "listeners:\n  amqp: true\n",
+        &format!("broker.yaml:2:9: `listeners.amqp`: found true, expected {PLACE}"),
     );
     check(
         "limits:\n  heartbeat: no\n",
