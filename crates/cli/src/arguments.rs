@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::commands::{
     bind, close, cluster, completions, context, declare, definitions, delete, dev, disk, doctor,
-    events, health, list, messages, policy, publisher, purge, queue, redrive, route, show, status,
-    top, wait,
+    events, health, list, man_pages, messages, policy, publisher, purge, queue, redrive, route,
+    show, status, top, wait,
 };
 use crate::failure::{Failure, Result};
 use crate::output::Format;
@@ -149,6 +149,8 @@ pub(crate) enum Command {
     Dev(dev::Dev),
     /// Completions for a shell.
     Completions(completions::Completions),
+    /// Write the manual pages to a directory.
+    ManPages(man_pages::ManPages),
 }
 
 /// The name of an object: bare, or as `--name`.

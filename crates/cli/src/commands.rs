@@ -14,6 +14,7 @@ pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod health;
 pub(crate) mod list;
+pub(crate) mod man_pages;
 pub(crate) mod messages;
 pub(crate) mod policy;
 pub(crate) mod publisher;
@@ -38,6 +39,7 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
     // Needs no broker and no file of contexts.
     match &command {
         Command::Completions(completions) => return completions.run(),
+        Command::ManPages(pages) => return pages.run(),
         Command::Dev(dev) => return dev.run(),
         _ => {}
     }
@@ -73,6 +75,7 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
         Command::Whoami => status::whoami(shell),
         Command::Context(context) => context.run(shell),
         Command::Completions(completions) => completions.run(),
+        Command::ManPages(pages) => pages.run(),
         Command::Dev(dev) => dev.run(),
     }
 }

@@ -70,7 +70,7 @@ pub fn abstract_socket_address(_name: &[u8]) -> io::Result<SocketAddr> {
 /// Returns the resident memory of this process.
 pub fn resident_bytes() -> Option<u64> {
     let pid = sysinfo::get_current_pid().ok()?;
-    let mut system = System::new();
+    let mut system = System::new().ok()?;
     let memory = ProcessRefreshKind::nothing().without_tasks().with_memory();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, memory);
     Some(system.process(pid)?.memory())
@@ -78,7 +78,7 @@ pub fn resident_bytes() -> Option<u64> {
 
 /// Returns the physical memory of the machine.
 pub fn total_memory_bytes() -> Option<u64> {
-    let mut system = System::new();
+    let mut system = System::new().ok()?;
     system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
     Some(system.total_memory()).filter(|bytes| *bytes > 0)
 }

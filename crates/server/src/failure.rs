@@ -47,6 +47,14 @@ pub(crate) enum Failure {
         /// The nearest one that exists.
         nearest: Option<String>,
     },
+    /// The manual pages cannot be written.
+    #[error("cannot write manual pages to {}: {error}; name a writable directory", dir.display())]
+    ManPages {
+        /// The directory.
+        dir: PathBuf,
+        /// What the system reported.
+        error: io::Error,
+    },
     /// TLS cannot be served.
     #[error("section `tls`: {0}")]
     Tls(#[from] TlsError),
@@ -121,7 +129,9 @@ impl Failure {
                 OpenError::CreateDataDir { .. } | OpenError::Storage(_) => EXIT_UNAVAILABLE,
                 _ => EXIT_SOFTWARE,
             },
-            Self::Runtime(_) | Self::Signals(_) | Self::Listen(_) => EXIT_UNAVAILABLE,
+            Self::Runtime(_) | Self::Signals(_) | Self::Listen(_) | Self::ManPages { .. } => {
+                EXIT_UNAVAILABLE
+            }
             Self::Prepare(_) | Self::Served { .. } | Self::Storage(_) | Self::Close(_) => {
                 EXIT_SOFTWARE
             }

@@ -17,6 +17,7 @@ mod notify;
 mod options;
 mod reload;
 mod serving;
+mod shell_support;
 mod signals;
 mod wiring;
 
@@ -39,6 +40,11 @@ fn main() -> ExitCode {
         Some(Task::CheckData { dir, salvage }) => {
             return check_data::run(dir, salvage.as_deref());
         }
+        Some(Task::Completions { shell }) => {
+            shell_support::print_completions(*shell);
+            Ok(())
+        }
+        Some(Task::ManPages { dir }) => shell_support::write_man_pages(dir),
         None => start(&options),
     };
     match done {

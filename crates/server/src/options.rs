@@ -57,6 +57,16 @@ pub(crate) enum Task {
         #[arg(long, value_name = "FOLDER")]
         salvage: Option<PathBuf>,
     },
+    /// Print the completion script for a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages to a directory.
+    ManPages {
+        /// Directory for the pages; created if it does not exist.
+        dir: PathBuf,
+    },
 }
 
 impl Options {

@@ -184,3 +184,13 @@ fn a_wrong_word_is_a_fault_of_usage() {
     let told = stage.run("lsit queues").fails_with(64);
     assert!(told.contains("list"), "{told}");
 }
+
+#[test]
+fn manual_pages_are_written_for_every_subcommand() {
+    let stage = Stage::set();
+    stage.run("man-pages man1").ok();
+    for name in ["sluicectl.1", "sluicectl-policy-check.1"] {
+        let page = std::fs::read_to_string(stage.folder().join("man1").join(name));
+        assert!(page.expect(name).contains(".SH SYNOPSIS"), "{name}");
+    }
+}

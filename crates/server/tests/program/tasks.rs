@@ -190,3 +190,17 @@ fn the_service_manager_is_told_ready_reloading_and_stopping() {
     program.signal(Signal::TERM);
     assert_eq!(told(), "STOPPING=1\n");
 }
+
+#[test]
+fn completions_and_manual_pages_name_the_subcommands() {
+    let folder = folder();
+    let data = folder.path().join("data");
+    let (code, script, _) = output(&mut command(&data, &["completions", "bash"]));
+    assert_eq!(code, Some(0));
+    assert!(script.contains("check-config"), "{script}");
+    let pages = folder.path().join("man1");
+    let (code, ..) = output(command(&data, &["man-pages"]).arg(&pages));
+    assert_eq!(code, Some(0));
+    assert!(pages.join("sluicemq.1").exists() && pages.join("sluicemq-check-data.1").exists());
+    assert!(!data.exists());
+}
