@@ -19,7 +19,7 @@ fn play_on(
 ) {
     let machines = match machines {
         Ok(machines) => machines,
-        Err(why) => return eprintln!("SKIPPED: {why}"),
+        Err(why) => return integration_tests::say(&format!("SKIPPED: {why}")),
     };
     let Some(mut scene) = Scene::begin_on(machines) else {
         return;
@@ -255,7 +255,8 @@ fn an_ack_that_is_lost_with_a_link_is_said_again_to_the_same_leader() {
 
 #[test]
 fn a_clock_that_is_set_makes_no_consumer_late_and_no_queue_unused() {
-    let machines = Machines::with_clocks().inspect_err(|why| eprintln!("SKIPPED: {why}"));
+    let machines = Machines::with_clocks()
+        .inspect_err(|why| integration_tests::say(&format!("SKIPPED: {why}")));
     let Some(trio) = machines.ok().and_then(Trio::in_own_network) else {
         return;
     };

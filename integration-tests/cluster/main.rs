@@ -22,6 +22,7 @@ mod members;
 mod metadata;
 mod net;
 mod overview;
+mod readiness;
 mod roster;
 mod scene;
 mod small_journal;

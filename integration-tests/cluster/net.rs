@@ -200,7 +200,7 @@ fn shape(node: u64, how: &[&str]) {
         "root",
     ];
     if let Err(why) = run("ip", &[&words, how].concat()) {
-        eprintln!("SKIPPED: {}, for {why}", how[0]);
+        integration_tests::say(&format!("SKIPPED: {}, for {why}", how[0]));
     }
 }
 

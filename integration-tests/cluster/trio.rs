@@ -449,8 +449,10 @@ fn named_one_by_one(addresses: &[SocketAddr]) -> String {
 /// Says so where it cannot be had.
 fn own_network() -> Option<Net> {
     let net = Net::build(NODES);
-    net.inspect_err(|why| eprintln!("SKIPPED: network namespaces cannot be had here: {why}"))
-        .ok()
+    net.inspect_err(|why| {
+        integration_tests::say(&format!("SKIPPED: a test in network namespaces: {why}"))
+    })
+    .ok()
 }
 
 fn addresses_in_own_network() -> Vec<SocketAddr> {

@@ -1,6 +1,8 @@
 //! TERM: the broker says good-bye with 320, keeps what it confirmed and exits with 0.
 
 use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 use integration_tests::broker_process::is_clean_exit;
 use integration_tests::connection::{Incoming, PATIENCE};
@@ -33,6 +35,29 @@ fn idle_connections_are_closed_with_320_and_the_broker_exits_with_0() {
             assert_eq!(connection.expect_close(0), shutdown());
         }
         let status = broker.wait_for_end();
+        assert!(is_clean_exit(status), "expected exit code 0; came {status}");
+    });
+}
+
+#[test]
+fn unfinished_http_requests_do_not_hold_up_a_stop() {
+    own_broker(|| {
+        let mut broker = BrokerProcess::start();
+        let listeners = [broker.metrics(), broker.management(), broker.management()];
+        let [mut metrics, mut half_head, mut half_body] =
+            listeners.map(|address| TcpStream::connect(address.unwrap()).unwrap());
+        for stream in [&mut metrics, &mut half_head] {
+            stream.write_all(b"GET / HTTP/1.1\r\nHo").unwrap();
+        }
+        let head = "PUT /api/vhosts/v HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\
+                    Expect: 100-continue\r\n\r\n";
+        half_body.write_all(head.as_bytes()).unwrap();
+        // The broker is now waiting for the body.
+        let mut answer = [0; 12];
+        half_body.read_exact(&mut answer).unwrap();
+        assert_eq!(&answer, b"HTTP/1.1 100");
+        // A stop that waits for them runs into `shutdown.drain_timeout` and exits with 75.
+        let status = broker.terminate();
         assert!(is_clean_exit(status), "expected exit code 0; came {status}");
     });
 }

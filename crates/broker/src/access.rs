@@ -18,6 +18,8 @@ use crate::tenants::{self, Pace};
 pub(crate) struct Access {
     user: UserName,
     vhost: VhostName,
+    /// Permissions do not apply to the operator.
+    is_operator: bool,
     version: u64,
     /// Exchanges that may be published to. Clients choose the names: std's hasher withstands
     /// floods.
@@ -42,6 +44,7 @@ impl Access {
         Self {
             user: options.user.clone(),
             vhost: options.vhost.clone(),
+            is_operator: options.is_operator(),
             version: 0,
             publishable: HashMap::new(),
             last: None,
@@ -52,6 +55,9 @@ impl Access {
 
     /// Whether the operation is permitted.
     pub(crate) fn check(&self, node: &Node, operation: &Operation<'_>) -> Result<(), Refusal> {
+        if self.is_operator {
+            return Ok(());
+        }
         node.metadata
             .read()
             .check_access(&self.user, &self.vhost, operation)
@@ -131,6 +137,9 @@ impl Access {
     }
 
     fn ask(&mut self, node: &Node, exchange: &str) -> Result<Publishable, Refusal> {
+        if self.is_operator {
+            return Ok(Publishable::AnyKey);
+        }
         let metadata = node.metadata.read();
         metadata.check_access(&self.user, &self.vhost, &Operation::Publish { exchange })?;
         let verdict = match metadata.topic_permission(&self.user, &self.vhost, exchange) {
@@ -165,6 +174,9 @@ impl Access {
 
     /// Whether the `user_id` property may name this user.
     pub(crate) fn check_user_id(&self, node: &Node, claimed: &[u8]) -> Result<(), Refusal> {
+        if self.is_operator {
+            return Ok(());
+        }
         node.metadata.read().check_user_id(&self.user, claimed)
     }
 }

@@ -199,7 +199,10 @@ impl Broker {
         }
         let open = self.node.connection_counts(&options);
         let metadata = self.node.metadata.read();
-        metadata.check_connection(&options.user, &options.vhost, open)?;
+        match options.is_operator() {
+            true => metadata.vhost(&options.vhost).map(|_| ())?,
+            false => metadata.check_connection(&options.user, &options.vhost, open)?,
+        }
         drop(metadata);
         let id = ConnectionId(self.node.next_id());
         let client = ClientFlow::of(

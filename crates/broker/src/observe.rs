@@ -18,6 +18,7 @@ mod journal;
 mod messages;
 pub(crate) mod partners;
 mod queue;
+mod readiness;
 mod route;
 mod sizes;
 pub(crate) mod traffic;
@@ -51,6 +52,7 @@ pub use journal::{JournalView, LogView, SYNC_CLASSES_US, StoredView, SyncTimes};
 pub use messages::{MessageState, QueuedMessage, Which};
 pub use partners::SentView;
 pub use queue::{QueueEnds, QueueView, UnackedAge, persistent};
+pub use readiness::NotReady;
 pub use route::Reached;
 pub use sizes::{SIZE_CLASSES, SizeCounts};
 pub use traffic::{ChurnCounts, Octets, QueueTraffic, TrafficCounts};
@@ -62,6 +64,10 @@ use crate::signals::Signal;
 /// SASL mechanism of sessions that are opened within the process: they are not shown among the
 /// connections.
 pub const INTERNAL_MECHANISM: &str = "";
+
+/// As [`INTERNAL_MECHANISM`], for a session of the node's operator, to which permissions do not
+/// apply. Clients cannot choose it: it is not the name of a SASL mechanism that the broker offers.
+pub const OPERATOR_MECHANISM: &str = "(operator key)";
 
 /// Longest wait until clients whose connections are closed have been told.
 const END_TOLD_MAX: Duration = Duration::from_secs(1);
@@ -92,7 +98,7 @@ impl Broker {
         let sessions = &self.node().sessions;
         let mut connections: Vec<_> = sessions
             .iter()
-            .filter(|session| session.options.mechanism != INTERNAL_MECHANISM)
+            .filter(|session| !session.is_internal())
             .map(|session| ConnectionView::new(session.value().clone()))
             .collect();
         connections.sort_unstable_by_key(ConnectionView::id);

@@ -19,7 +19,7 @@ use crate::flow::memory::ConnectionMemory;
 use crate::flow::session::SessionFlow;
 use crate::holder::Holder;
 use crate::node::Node;
-use crate::observe::INTERNAL_MECHANISM;
+use crate::observe::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 use crate::outbox::{OUTBOX_MARK, Outbox};
 use crate::queue::Queue;
 use crate::signals::{Signal, Signals};
@@ -53,6 +53,13 @@ pub struct SessionOptions {
     pub mechanism: String,
     /// How the connection is encrypted, if it is.
     pub tls: Option<TlsDetails>,
+}
+
+impl SessionOptions {
+    /// Whether the session is exempt from permissions and connection limits.
+    pub(crate) fn is_operator(&self) -> bool {
+        self.mechanism == OPERATOR_MECHANISM
+    }
 }
 
 /// A connection's encryption, for listings.
@@ -205,7 +212,7 @@ impl SessionShared {
     }
 
     pub(crate) fn is_internal(&self) -> bool {
-        self.options.mechanism == INTERNAL_MECHANISM
+        self.options.mechanism == INTERNAL_MECHANISM || self.options.is_operator()
     }
 
     pub(crate) fn departed(&self, messages: u64) {

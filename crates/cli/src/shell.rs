@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use management_api::{Client, ClientOptions, operator_key};
+use management_api::{Client, ClientOptions};
 use serde_json::Value;
 
 use crate::arguments::Shared;
@@ -56,8 +56,7 @@ impl Shell {
         if let Some(client) = self.client.get() {
             return Ok(client);
         }
-        let client = Client::new(self.client_options()?)?;
-        let client = client.with_operator_key(self.operator_key());
+        let client = self.api_client(self.client_options()?)?;
         Ok(self.client.get_or_init(|| client))
     }
 
@@ -65,7 +64,7 @@ impl Shell {
     pub(crate) fn endless_client(&self) -> Result<Client> {
         let mut options = self.client_options()?;
         options.timeout = None;
-        Ok(Client::new(options)?)
+        self.api_client(options)
     }
 
     /// A client for what needs no login: the health of a node.
@@ -111,8 +110,8 @@ impl Shell {
         })
     }
 
-    /// The key of a node on this machine, unless somebody is to ask in his own name.
-    fn operator_key(&self) -> Option<String> {
+    /// Builds a client that uses the operator key of a local node, unless a user was named.
+    fn api_client(&self, options: ClientOptions) -> Result<Client> {
         let shared = &self.shared;
         let named = [
             shared.user.clone(),
@@ -121,14 +120,11 @@ impl Shell {
             environment("SLUICECTL_PASSWORD"),
             self.context.user.clone(),
         ];
-        let url = self.url();
-        let (host, port) = url.strip_prefix("http://")?.rsplit_once(':')?;
-        let is_here = matches!(host, "127.0.0.1" | "localhost" | "[::1]");
-        let port = port.trim_end_matches('/').parse().ok()?;
-        match first(named) {
-            None if is_here => operator_key(port),
-            _ => None,
-        }
+        let client = Client::new(options)?;
+        Ok(match first(named) {
+            None => client.as_local_operator(),
+            Some(_) => client,
+        })
     }
 
     fn url(&self) -> String {
@@ -144,10 +140,15 @@ impl Shell {
     }
 
     pub(crate) fn timeout(&self) -> Duration {
+        self.timeout_or(TIMEOUT)
+    }
+
+    /// Returns the value of `--timeout`, or `default` without one.
+    pub(crate) fn timeout_or(&self, default: Duration) -> Duration {
         let seconds = self.shared.timeout.filter(|seconds| *seconds > 0.0);
         seconds
             .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
-            .unwrap_or(TIMEOUT)
+            .unwrap_or(default)
     }
 
     /// The virtual host that was named, if one was.

@@ -3,20 +3,22 @@
 //! Knows how requests are written and how refusals read; must not know what is asked for.
 
 use std::io::{self, BufRead, BufReader, Read};
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use ureq::http::HeaderValue;
+use ureq::http::{HeaderValue, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, Body, http};
+use ureq::{Agent, Body, Proxy, http};
 
 use crate::REASON_HEADER;
 use crate::error::ErrorBody;
-use crate::operator::OPERATOR;
+use crate::operator::{KEY_FILE_ROUTE, KeyFileLocation, OPERATOR_KEY_HEADER, read_operator_key};
 
 /// Most bytes of an answer: the queues of a large broker, or its definitions.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
@@ -91,8 +93,10 @@ pub struct Client {
     agent: Agent,
     url: String,
     authorization: Option<String>,
-    /// How the node's operator logs in, for when nobody else may.
-    operator: Option<String>,
+    /// The port of a node on this machine whose operator key is to be sent.
+    operator_port: Option<u16>,
+    /// The path of that node's key file, once the node has named it.
+    key_file: OnceLock<Option<PathBuf>>,
     /// What clients are told whose connections a request closes.
     reason: Option<HeaderValue>,
 }
@@ -114,7 +118,11 @@ impl Client {
                 "'{url}' is no address: it must begin with http:// or https://"
             )));
         }
+        // A proxy cannot reach this machine's loopback interface, and must not see its passwords.
+        let is_local = url.parse().is_ok_and(|url| is_this_machine(&url));
+        let proxy = Proxy::try_from_env().filter(|_| !is_local);
         let agent = Agent::config_builder()
+            .proxy(proxy)
             .timeout_global(options.timeout)
             .http_status_as_error(false)
             .tls_config(tls(&options)?)
@@ -127,15 +135,23 @@ impl Client {
             agent,
             url,
             authorization,
-            operator: None,
+            operator_port: None,
+            key_file: OnceLock::new(),
             reason: None,
         })
     }
 
-    /// Asks with the operator's key what the broker refuses to tell the user.
+    /// Sends the node's operator key with every request, if the node runs on this machine and this
+    /// process may read the key. The requests then succeed even if the credentials are wrong.
     #[must_use]
-    pub fn with_operator_key(mut self, key: Option<String>) -> Self {
-        self.operator = key.map(|key| basic(OPERATOR, &key));
+    pub fn as_local_operator(mut self) -> Self {
+        let url = self.url.parse::<Uri>().ok();
+        // Another program may listen on the node's port at any other loopback address.
+        let url = url.filter(|url| matches!(url.host(), Some("127.0.0.1" | "localhost" | "[::1]")));
+        self.operator_port = url.map(|url| {
+            let is_https = url.scheme_str() == Some("https");
+            url.port_u16().unwrap_or(if is_https { 443 } else { 80 })
+        });
         self
     }
 
@@ -254,10 +270,8 @@ impl Client {
         path: &str,
         body: Option<&Value>,
     ) -> Result<http::Response<Body>, ClientError> {
-        let mut sent = self.ask(method, path, body, self.authorization.as_ref())?;
-        if sent.status().as_u16() == 401 && self.operator.is_some() {
-            sent = self.ask(method, path, body, self.operator.as_ref())?;
-        }
+        let operator_key = self.operator_key(path)?;
+        let sent = self.ask(method, path, body, operator_key)?;
         if sent.status().is_success() {
             return Ok(sent);
         }
@@ -265,19 +279,44 @@ impl Client {
         Err(refusal(status, &self.read(path, sent)?))
     }
 
+    /// Returns the operator key, if there is one to send. The file is read for each request, since
+    /// the key changes when the node restarts. Errors name `path`, the request that the key is for.
+    fn operator_key(&self, path: &str) -> Result<Option<String>, ClientError> {
+        let Some(port) = self.operator_port else {
+            return Ok(None);
+        };
+        if self.key_file.get().is_none() {
+            let request = http::Request::get(self.address(&format!("/api{KEY_FILE_ROUTE}")));
+            let response = self.run(request.body(()), path)?;
+            if response.status().is_server_error() {
+                // The node is starting or stopping: ask again next time.
+                return Ok(None);
+            }
+            // RabbitMQ and earlier releases answer 404.
+            let location = serde_json::from_slice::<KeyFileLocation>(&self.read(path, response)?);
+            self.key_file
+                .get_or_init(|| location.ok().map(|location| location.path));
+        }
+        let key_file = self.key_file.get().and_then(Option::as_deref);
+        Ok(key_file.and_then(|file| read_operator_key(file, port)))
+    }
+
     fn ask(
         &self,
         method: &str,
         path: &str,
         body: Option<&Value>,
-        authorization: Option<&String>,
+        operator_key: Option<String>,
     ) -> Result<http::Response<Body>, ClientError> {
         let mut request = http::Request::builder()
             .method(method)
             .uri(self.address(path))
             .header("accept", "application/json");
-        if let Some(authorization) = authorization {
+        if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);
+        }
+        if let Some(key) = operator_key {
+            request = request.header(OPERATOR_KEY_HEADER, key);
         }
         if let Some(reason) = &self.reason {
             request = request.header(REASON_HEADER, reason);
@@ -297,6 +336,15 @@ impl Client {
         path: &str,
     ) -> Result<http::Response<Body>, ClientError> {
         let request = request.map_err(|error| ClientError::Options(error.to_string()))?;
+        let request = match request.headers().contains_key(OPERATOR_KEY_HEADER) {
+            // A redirect would carry the key to another server.
+            true => self
+                .agent
+                .configure_request(request)
+                .max_redirects(0)
+                .build(),
+            false => request,
+        };
         self.agent.run(request).map_err(|error| match error {
             ureq::Error::Timeout(_) => ClientError::TimedOut {
                 url: self.address(path),
@@ -326,6 +374,16 @@ impl Client {
     fn unreachable(&self, why: String) -> ClientError {
         let url = self.url.clone();
         ClientError::Unreachable { url, why }
+    }
+}
+
+/// Whether the URL names a loopback address, or the unspecified address that leads to one.
+fn is_this_machine(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().to_ascii_lowercase();
+    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
+        // rfc 6761, section 6.3
+        Err(_) => host.trim_end_matches('.').rsplit('.').next() == Some("localhost"),
     }
 }
 
@@ -365,7 +423,8 @@ fn refusal(status: u16, body: &[u8]) -> ClientError {
         // Health checks answer with a status and a reason; some refusals with nothing.
         Err(_) => {
             let json: Value = serde_json::from_slice(body).unwrap_or_default();
-            let reason = json["reason"].as_str().map(str::to_owned);
+            let reason = json["reason"].as_str().or_else(|| one_line_of_text(body));
+            let reason = reason.map(str::to_owned);
             let fallback = || {
                 http::StatusCode::from_u16(status)
                     .map_or_else(|_| format!("status {status}"), |status| status.to_string())
@@ -378,6 +437,13 @@ fn refusal(status: u16, body: &[u8]) -> ClientError {
         error,
         reason,
     }
+}
+
+/// The reason that a probe gives in plain text, as opposed to a proxy's page of HTML.
+fn one_line_of_text(body: &[u8]) -> Option<&str> {
+    let line = str::from_utf8(body).ok()?.strip_suffix('\n')?;
+    let is_sentence = line.starts_with(char::is_alphabetic) && !line.contains(char::is_control);
+    is_sentence.then_some(line)
 }
 
 /// A path under `/api` of these segments, each percent-encoded.
@@ -434,7 +500,30 @@ mod tests {
             reason(503, r#"{"status":"failed","reason":"alarms"}"#),
             "alarms"
         );
+        assert_eq!(reason(503, "it is drained\n"), "it is drained");
+        assert_eq!(reason(502, "<html>\n"), "502 Bad Gateway");
         assert_eq!(reason(405, ""), "405 Method Not Allowed");
+    }
+
+    #[test]
+    fn every_form_of_a_loopback_address_is_recognised() {
+        let is_local = |host: &str| is_this_machine(&format!("http://{host}:1").parse().unwrap());
+        let local = [
+            "127.0.0.1",
+            "127.1.2.3",
+            "[::1]",
+            "[::ffff:127.0.0.1]",
+            "[::]",
+            "0.0.0.0",
+            "LocalHost",
+            "mq.localhost.",
+        ];
+        for host in local {
+            assert!(is_local(host), "{host}");
+        }
+        for host in ["192.0.2.1", "localhost.example", "notlocalhost"] {
+            assert!(!is_local(host), "{host}");
+        }
     }
 
     #[test]

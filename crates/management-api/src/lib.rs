@@ -48,7 +48,10 @@ pub use insight::{
     RouteAnswer, RouteQuestion, RoutedTo,
 };
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
-pub use operator::{OPERATOR, OperatorKey, new_secret, operator_key};
+pub use operator::{
+    KEY_FILE_NAME, KEY_FILE_ROUTE, KeyFileLocation, OPERATOR, OPERATOR_KEY_HEADER, OperatorKey,
+    new_secret, read_operator_key,
+};
 pub use page::Page;
 pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use rate::{MessageStats, Rate, Sample};

@@ -1,91 +1,152 @@
-//! How a node knows its operator: whoever may read a file of the node's own user on its machine may do everything,
-//! without being one of the broker's users.
+//! The operator key, which gives command line tools on a node's own machine full access without a
+//! broker user, as the Erlang cookie does for RabbitMQ's tools.
 //!
-//! The key is new with each start. One file for each port of the HTTP API, in a folder that only the user of the node
-//! may enter.
-// rabbitmq: the command line tools show a cookie
+//! At each start the node writes a new random key to [`KEY_FILE_NAME`] in its data directory,
+//! readable by its own system user only. A tool asks the node where that file is
+//! ([`KEY_FILE_ROUTE`]), reads it and sends the key in [`OPERATOR_KEY_HEADER`]. The node accepts
+//! both requests from loopback addresses only.
+//!
+//! Any local user can listen on a free port and name a path, so [`read_operator_key`] does not
+//! trust the answer: it returns only the key from a well-formed, private key file that lists the
+//! port being contacted. A false server therefore learns no other file and no other node's key.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The name that the operator logs in with; no user of the broker can have it.
+use rustix::fs::{Mode, OFlags};
+use serde::{Deserialize, Serialize};
+
+/// The user name with which the key also works as a password. No broker user can have this name.
 pub const OPERATOR: &str = "";
 
-const FOLDERS: &str = "/tmp";
-const FOLDER: &str = "sluicemq-";
+/// The request header that carries the key.
+pub const OPERATOR_KEY_HEADER: &str = "x-sluicemq-operator-key";
 
-/// A key that lies where the operator's tools find it. Its file goes with it.
-#[derive(Debug)]
-pub struct OperatorKey(PathBuf);
+/// The route, below `/api`, that returns a [`KeyFileLocation`].
+pub const KEY_FILE_ROUTE: &str = "/auth/operator-key-file";
+
+/// The name of the key file in the data directory.
+pub const KEY_FILE_NAME: &str = "operator.key";
+
+/// A key file has about 100 bytes.
+const KEY_FILE_BYTES_MAX: u64 = 4096;
+
+/// Where a node keeps its key file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct KeyFileLocation {
+    /// The absolute path of the file.
+    pub path: PathBuf,
+}
+
+/// The contents of a key file. Not `Debug`, so that the key cannot be logged by accident.
+#[derive(Serialize, Deserialize)]
+pub struct OperatorKey {
+    /// The ports on which the node serves its HTTP API.
+    pub ports: Vec<u16>,
+    /// The secret.
+    pub key: String,
+}
 
 impl OperatorKey {
-    /// Puts the key of the node whose HTTP API has this port where its operator finds it.
+    /// Generates a key that is not yet valid for any port.
+    pub fn generate() -> Self {
+        Self {
+            ports: Vec::new(),
+            key: new_secret(),
+        }
+    }
+
+    /// Writes the key file, replacing an earlier one.
     ///
     /// # Errors
-    /// The folder cannot be made, or somebody else has it.
-    pub fn leave(port: u16, key: &str) -> io::Result<Self> {
-        let own = fs::metadata("/proc/self")?.uid();
-        let folder = Path::new(FOLDERS).join(format!("{FOLDER}{own}"));
-        match DirBuilder::new().mode(0o700).create(&folder) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            made => made?,
+    /// The file cannot be created or written.
+    pub fn write(&self, path: &Path) -> io::Result<()> {
+        // The earlier file may have other permissions, or be open in another process.
+        match fs::remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
         }
-        let found = fs::symlink_metadata(&folder)?;
-        if !found.is_dir() || found.uid() != own || found.mode() & 0o077 != 0 {
-            return Err(io::Error::new(
-                io::ErrorKind::PermissionDenied,
-                format!("{} is not this user's alone", folder.display()),
-            ));
-        }
-        let path = folder.join(port.to_string());
-        // What a node left that was killed.
-        let _ = fs::remove_file(&path);
         let mut options = OpenOptions::new();
         let mut file = options
             .write(true)
             .create_new(true)
             .mode(0o600)
-            .open(&path)?;
-        file.write_all(key.as_bytes())?;
-        Ok(Self(path))
+            .open(path)?;
+        file.write_all(&serde_json::to_vec(self)?)
     }
 }
 
-impl Drop for OperatorKey {
-    fn drop(&mut self) {
-        // Without its node it opens nothing.
-        let _ = fs::remove_file(&self.0);
-    }
-}
-
-/// 32 octets that nobody can guess, in hexadecimal digits.
+/// Returns 32 random bytes as hexadecimal digits.
 pub fn new_secret() -> String {
-    let octets: [u8; 32] = rand::random();
-    octets.iter().map(|octet| format!("{octet:02x}")).collect()
+    let bytes: [u8; 32] = rand::random();
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The key of the node on this machine whose HTTP API has this port, if this process may read it.
-pub fn operator_key(port: u16) -> Option<String> {
-    let folders = fs::read_dir(FOLDERS).ok()?.flatten();
-    let mut folders = folders.filter(|folder| {
-        let name = folder.file_name();
-        name.to_str().is_some_and(|name| name.starts_with(FOLDER))
-    });
-    folders.find_map(|folder| fs::read_to_string(folder.path().join(port.to_string())).ok())
+/// Returns the key for the node that serves `port`, if `path` is its key file and belongs to this
+/// process's user. Root may use any user's key file.
+pub fn read_operator_key(path: &Path, port: u16) -> Option<String> {
+    if path.file_name()? != KEY_FILE_NAME {
+        return None;
+    }
+    // Without `NONBLOCK`, opening a FIFO would hang.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty()).ok()?);
+    let found = file.metadata().ok()?;
+    let user = rustix::process::geteuid();
+    let is_ours = user.is_root() || found.uid() == user.as_raw();
+    if !(found.is_file() && is_ours && found.mode() & 0o077 == 0) {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    let contents: OperatorKey = serde_json::from_slice(&bytes).ok()?;
+    contents.ports.contains(&port).then_some(contents.key)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
+    const PORT: u16 = 15672;
+
+    fn write_key(path: &Path) -> String {
+        let mut key = OperatorKey::generate();
+        key.ports.push(PORT);
+        key.write(path).unwrap();
+        key.key
+    }
+
     #[test]
-    fn a_key_is_found_by_its_port_while_its_node_is_there() {
-        // No socket has this port.
-        let left = OperatorKey::leave(0, "secret").unwrap();
-        assert_eq!(operator_key(0).as_deref(), Some("secret"));
-        drop(left);
-        assert_eq!(operator_key(0), None);
+    fn the_newest_key_is_read_for_its_own_port_only() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(KEY_FILE_NAME);
+        let (first, second) = (write_key(&path), write_key(&path));
+        assert_ne!(first, second);
+        assert_eq!(read_operator_key(&path, PORT), Some(second));
+        assert_eq!(read_operator_key(&path, PORT + 1), None);
+    }
+
+    #[test]
+    fn a_file_that_others_can_access_is_not_used() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(KEY_FILE_NAME);
+        write_key(&path);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+        assert_eq!(read_operator_key(&path, PORT), None);
+    }
+
+    #[test]
+    fn other_files_and_links_to_them_are_not_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let (other, link) = (dir.path().join("other"), dir.path().join(KEY_FILE_NAME));
+        write_key(&other);
+        std::os::unix::fs::symlink(&other, &link).unwrap();
+        assert_eq!(read_operator_key(&other, PORT), None);
+        assert_eq!(read_operator_key(&link, PORT), None);
     }
 }

@@ -14,7 +14,7 @@ use base64::prelude::BASE64_STANDARD;
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
 use broker_core::{UserName, VhostName};
-use management_api::OPERATOR;
+use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
 use crate::server::Peer;
@@ -25,8 +25,8 @@ use crate::state::Api;
 pub(crate) struct Caller {
     pub(crate) user: UserName,
     pub(crate) tags: Vec<Box<str>>,
-    /// Whether it is the operator of the node's machine, who is none of the broker's users.
-    is_operator: bool,
+    /// Whether the request carried the operator key, which permits everything.
+    pub(crate) is_operator: bool,
 }
 
 const ADMINISTRATOR: &str = "administrator";
@@ -35,6 +35,15 @@ const POLICYMAKER: &str = "policymaker";
 const MANAGEMENT: &str = "management";
 
 impl Caller {
+    /// The holder of the operator key, acting under no broker user's name.
+    fn operator() -> Self {
+        Self {
+            user: UserName::new("operator"),
+            tags: vec![ADMINISTRATOR.into()],
+            is_operator: true,
+        }
+    }
+
     fn has_any(&self, tags: &[&str]) -> bool {
         self.tags.iter().any(|tag| tags.contains(&&**tag))
     }
@@ -179,16 +188,45 @@ impl FromRequestParts<Api> for Policymaker {
 }
 
 async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
-    let Some(header) = parts.headers.get(header::AUTHORIZATION) else {
+    let (header, peer) = (parts.headers.get(header::AUTHORIZATION), peer(parts));
+    let key = parts.headers.get(OPERATOR_KEY_HEADER);
+    let has_key = key.is_some_and(|key| is_operator_key(api, key.as_bytes(), peer));
+    if header.is_none() && !has_key {
         return Err(ApiError::NoCredentials);
-    };
+    }
     api.broker().caught_up().await;
-    match header.to_str().ok().and_then(basic_credentials) {
-        Some((user, password)) => check_login(api, &user, &password, peer(parts)).await,
+    match header.and_then(|header| basic_credentials(header.to_str().ok()?)) {
+        credentials if has_key => Ok(operator(api, credentials, peer)),
+        Some((user, password)) => check_login(api, &user, &password, peer).await,
         None => {
             api.auth_attempts().failed();
             Err(ApiError::BadCredentials)
         }
+    }
+}
+
+fn is_operator_key(api: &Api, key: &[u8], peer: IpAddr) -> bool {
+    peer.is_loopback() && api.operator_access().accepts(key)
+}
+
+/// Identifies the holder of the operator key. Tools send their default credentials beside the key:
+/// if those are an administrator's, the request runs under that name. If not, no login has failed.
+fn operator(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAddr) -> Caller {
+    let check = |(user, password): (String, Vec<u8>)| {
+        api.authenticator().check_password(&user, &password, peer)
+    };
+    let Some(AuthOutcome::Authenticated { user, tags }) = credentials.map(check) else {
+        return Caller::operator();
+    };
+    api.auth_attempts().succeeded();
+    let named = Caller {
+        user: UserName::new(user),
+        tags,
+        is_operator: true,
+    };
+    match named.is_administrator() {
+        true => named,
+        false => Caller::operator(),
     }
 }
 
@@ -199,12 +237,8 @@ pub(crate) async fn check_login(
     password: &[u8],
     peer: IpAddr,
 ) -> Result<Caller> {
-    if user == OPERATOR && peer.is_loopback() && api.is_operators(password) {
-        return Ok(Caller {
-            user: UserName::new("operator"),
-            tags: vec![ADMINISTRATOR.into()],
-            is_operator: true,
-        });
+    if user == OPERATOR && is_operator_key(api, password, peer) {
+        return Ok(Caller::operator());
     }
     match api.authenticator().check_password(user, password, peer) {
         AuthOutcome::Authenticated { user, tags } => {

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::observe::INTERNAL_MECHANISM;
+use broker::observe::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 use broker::{Broker, Channel, Outbox, Outgoing, Publish, Session, SessionOptions};
-use broker_core::{Refusal, UserName, VhostName};
+use broker_core::{Refusal, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::access::Caller;
 use crate::error::{ApiError, Result};
 
 /// Longest wait for a confirm; a full queue may hold its publishers.
@@ -99,11 +100,11 @@ impl InternalClient {
     ///
     /// # Errors
     /// The user has no access to the vhost, or a limit is reached.
-    pub(crate) fn open(broker: &Broker, user: &UserName, vhost: &VhostName) -> Result<Self> {
+    pub(crate) fn open(broker: &Broker, caller: &Caller, vhost: &VhostName) -> Result<Self> {
         let verdicts = Arc::new(Verdicts::default());
         let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
         let session = broker.open_session(SessionOptions {
-            user: user.clone(),
+            user: caller.user.clone(),
             vhost: vhost.clone(),
             peer: nowhere,
             local: nowhere,
@@ -112,7 +113,10 @@ impl InternalClient {
             channel_max: CHANNEL,
             frame_max: FRAME_BYTES_MAX,
             heartbeat_s: 0,
-            mechanism: INTERNAL_MECHANISM.into(),
+            mechanism: match caller.is_operator {
+                true => OPERATOR_MECHANISM.into(),
+                false => INTERNAL_MECHANISM.into(),
+            },
             tls: None,
         })?;
         let channel = session.open_channel(CHANNEL)?;

@@ -13,6 +13,7 @@ mod internal_client;
 mod list;
 mod methods;
 mod neighbours;
+mod operator_access;
 mod options;
 mod paths;
 mod process;

@@ -213,18 +213,16 @@ async fn live() -> &'static str {
     "ok\n"
 }
 
-/// The broker serves clients.
+/// The broker serves clients, and a rolling update may go on to the next node.
 async fn ready(State(api): State<Api>) -> Response {
     let serves = api
         .listeners()
         .iter()
         .any(|open| matches!(open.protocol, "amqp" | "amqp/ssl"));
-    match serves {
-        true => "ok\n".into_response(),
-        false => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "no AMQP listener is open\n",
-        )
-            .into_response(),
-    }
+    let why = match api.broker().readiness() {
+        Ok(()) if serves => return "ok\n".into_response(),
+        Ok(()) => "no AMQP listener is open".to_owned(),
+        Err(why) => why.to_string(),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use auth::Authenticator;
 use axum::ServiceExt;
@@ -39,10 +40,7 @@ impl Management {
     /// # Errors
     /// The address is taken, not allowed or not there.
     pub fn bind_api(&self, address: SocketAddr) -> io::Result<HttpServer> {
-        self.api.sample();
-        let server = self.bind(address, routes::api(self.api.clone()), None)?;
-        self.api.expect_operator(server.local_addr()?.port());
-        Ok(server)
+        self.bind_routes(address, None)
     }
 
     /// As [`Management::bind_api`], over TLS.
@@ -50,8 +48,15 @@ impl Management {
     /// # Errors
     /// The address is taken, not allowed or not there.
     pub fn bind_api_tls(&self, address: SocketAddr, tls: TlsAcceptor) -> io::Result<HttpServer> {
+        self.bind_routes(address, Some(tls))
+    }
+
+    fn bind_routes(&self, address: SocketAddr, tls: Option<TlsAcceptor>) -> io::Result<HttpServer> {
         self.api.sample();
-        self.bind(address, routes::api(self.api.clone()), Some(tls))
+        let server = self.bind(address, routes::api(self.api.clone()), tls)?;
+        let port = server.local_addr()?.port();
+        self.api.operator_access().add_port(port);
+        Ok(server)
     }
 
     /// Listens for scrapers of metrics and for health probes. Must be called within a tokio
@@ -95,6 +100,10 @@ pub struct HttpServer {
 /// Connections of probes while a node starts.
 const PROBES_MAX: usize = 16;
 
+/// How long a stopping listener waits for requests in progress. Without a limit, one client that
+/// never finishes its request would delay the leadership transfer and the final sync.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+
 impl HttpServer {
     /// Listens where metrics will be served, for probes that come before there is a broker. Must be called
     /// within a tokio runtime.
@@ -135,7 +144,7 @@ impl HttpServer {
         self.listener.local_addr()
     }
 
-    /// Serves until it is told to stop; requests under way are answered first.
+    /// Serves until `shutdown` is cancelled, then gives requests in progress one second to finish.
     ///
     /// # Errors
     /// The listener broke.
@@ -146,9 +155,19 @@ impl HttpServer {
         let service = middleware::map_request(paths::normalise).layer(router);
         let make_service =
             ServiceExt::<Request>::into_make_service_with_connect_info::<Peer>(service);
-        axum::serve(listener, make_service)
-            .with_graceful_shutdown(async move { shutdown.cancelled().await })
-            .await
+        let serving = axum::serve(listener, make_service)
+            .with_graceful_shutdown(shutdown.clone().cancelled_owned());
+        let grace_ended = async {
+            shutdown.cancelled().await;
+            tokio::time::sleep(STOP_GRACE).await;
+        };
+        tokio::select! {
+            served = serving => served,
+            () = grace_ended => {
+                tracing::info!("stopping without waiting for unfinished HTTP requests");
+                Ok(())
+            }
+        }
     }
 }
 

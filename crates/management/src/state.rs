@@ -8,14 +8,13 @@ use std::time::Duration;
 use auth::{Authenticator, FailureBrake};
 use broker::Broker;
 use broker_core::metadata::{MetadataChange, Outcome};
-use management_api::{OperatorKey, new_secret};
 use parking_lot::Mutex;
-use subtle::ConstantTimeEq;
 
 use tls::TlsAcceptor;
 
 use crate::error::Result;
 use crate::neighbours::Teller;
+use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
 use crate::reload::ReloadDoor;
 use crate::statistics::{self, Statistics};
@@ -37,8 +36,7 @@ struct Inner {
     started_at_ms: u64,
     statistics: Mutex<Statistics>,
     sampling: Once,
-    /// How the operator of this machine logs in, and where the key lies.
-    operator: OnceLock<(String, OperatorKey)>,
+    operator_access: OperatorAccess,
 }
 
 /// The state without keeping it alive.
@@ -59,6 +57,7 @@ impl Api {
         let api = Self(Arc::new(Inner {
             broker,
             authenticator,
+            operator_access: OperatorAccess::new(&options.data_dir),
             options,
             listeners: OnceLock::new(),
             certificates: OnceLock::new(),
@@ -67,7 +66,6 @@ impl Api {
             started_at_ms: now_ms(),
             statistics: Mutex::default(),
             sampling: Once::new(),
-            operator: OnceLock::new(),
         }));
         let teller = Teller(api.downgrade());
         api.broker().inform_through(Arc::new(teller));
@@ -86,19 +84,8 @@ impl Api {
         &self.0.authenticator
     }
 
-    /// Leaves a key for the operator's tools, which are served at this port.
-    pub(crate) fn expect_operator(&self, port: u16) {
-        let key = new_secret();
-        match OperatorKey::leave(port, &key) {
-            Ok(file) => drop(self.0.operator.set((key, file))),
-            Err(why) => tracing::warn!(%why, "tools on this machine need a user of the broker"),
-        }
-    }
-
-    /// Whether this is the key that was left.
-    pub(crate) fn is_operators(&self, key: &[u8]) -> bool {
-        let left = self.0.operator.get();
-        left.is_some_and(|(own, _)| own.as_bytes().ct_eq(key).into())
+    pub(crate) fn operator_access(&self) -> &OperatorAccess {
+        &self.0.operator_access
     }
 
     pub(crate) fn options(&self) -> &ManagementOptions {

@@ -372,7 +372,7 @@ const OTHERS_LOOK: Duration = Duration::from_millis(500);
 // rabbitmq: rabbitmq-upgrade, before a node is stopped
 fn await_online_quorum_plus_one(shell: &Shell, asked: &Asked) -> Result<()> {
     asked.banner("Will wait for a quorum + 1 of nodes to be online for all quorum queues ...");
-    let end = Instant::now() + OTHERS_WITHIN;
+    let end = Instant::now() + shell.timeout_or(OTHERS_WITHIN);
     while let Some(why) = check(shell, "node-is-quorum-critical")? {
         if Instant::now() >= end {
             let what = "Timed out while waiting for a quorum + 1 of nodes to be online";

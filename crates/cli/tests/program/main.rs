@@ -2,6 +2,7 @@
 
 mod classic;
 mod contexts;
+mod local_access;
 mod native;
 mod policies;
 mod stage;

@@ -13,6 +13,7 @@ use broker::{Broker, BrokerOptions, Outbox, Outgoing, Session, SessionOptions, S
 use broker_core::metadata::beginning;
 use broker_core::{UserName, VhostName};
 use management::{ListenerInfo, Management, ManagementOptions};
+use management_api::{Client, ClientOptions};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -63,6 +64,21 @@ impl Stage {
 
     pub(crate) fn folder(&self) -> &Path {
         self.dir.path()
+    }
+
+    /// Counts the failed logins over HTTP, asking as the operator.
+    pub(crate) fn failed_logins(&self) -> u64 {
+        let client = Client::new(ClientOptions {
+            url: format!("http://{}", self.api),
+            credentials: None,
+            timeout: Some(TOLD_MAX),
+            certificates: Vec::new(),
+            insecure: false,
+        });
+        let client = client.expect("valid options").as_local_operator();
+        let attempts = client.get("/api/auth/attempts/rabbit@test");
+        let failed = attempts.expect("an answer")[0]["auth_attempts_failed"].as_u64();
+        failed.expect("a number")
     }
 
     /// A client's connection, from this port of its side.

@@ -204,7 +204,7 @@ async fn ready(State(api): State<Api>) -> Response {
     })
 }
 
-/// Whether quorum queues would be without a majority if this node went.
+/// Whether quorum queues or the metadata store would lose their majority if this node stopped.
 async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
     let Some(here) = api.broker().cluster_node() else {
         return answer(Health {
@@ -224,7 +224,18 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
         }
     }
     let queues = quorum_queues(&api, |_| true, |view| critical.contains(&view.group));
+    let is_metadata_critical = api.broker().metadata_group().is_some_and(|group| {
+        let others = group.online.iter().filter(|node| **node != here).count();
+        let members = &group.members;
+        members.len() > 1 && members.contains(&here) && others * 2 <= members.len()
+    });
     answer(match queues.is_empty() {
+        true if is_metadata_critical => Health {
+            queues: Some(queues),
+            ..Health::failed(
+                "The metadata store would lose its quorum if the target node is shut down",
+            )
+        },
         true => Health::ok(),
         false => Health {
             queues: Some(queues),

@@ -5,10 +5,10 @@ use auth::{HashedPassword, HashingAlgorithm};
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Query, State};
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use management_api::AuthAttempts;
+use management_api::{AuthAttempts, KEY_FILE_ROUTE, KeyFileLocation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -35,6 +35,7 @@ pub(super) fn paths() -> Paths {
             "/auth/hash_password/{password}",
             resource(GET, get(hash_password)),
         )
+        .route(KEY_FILE_ROUTE, resource(GET, get(operator_key_file)))
         .route("/login", resource(POST_DELETE, post(login).delete(log_out)))
         .route("/config/effective", resource(GET, get(effective_settings)))
         .route("/reset", resource(DELETE, on_delete(reset_statistics)))
@@ -42,6 +43,21 @@ pub(super) fn paths() -> Paths {
             "/reset/{node}",
             resource(DELETE, on_delete(reset_node_statistics)),
         )
+}
+
+/// Tells tools on this machine where the operator key is. Needs no login, since the key replaces one.
+async fn operator_key_file(
+    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    headers: HeaderMap,
+    State(api): State<Api>,
+) -> Result<Json<KeyFileLocation>> {
+    // Behind a reverse proxy on this machine, every client has a loopback address.
+    let is_proxied =
+        headers.contains_key(header::FORWARDED) || headers.contains_key("x-forwarded-for");
+    let is_local = peer.ip().to_canonical().is_loopback() && !is_proxied;
+    let path = api.operator_access().key_file().filter(|_| is_local);
+    let path = path.ok_or(ApiError::ObjectNotFound)?.to_owned();
+    Ok(Json(KeyFileLocation { path }))
 }
 
 fn check_node(api: &Api, node: &str) -> Result<()> {

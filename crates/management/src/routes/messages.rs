@@ -60,7 +60,7 @@ async fn publish(
     let properties = properties::encode(body.get("properties"))?;
     let key = body.required_text("routing_key")?;
     let payload = payload(&body)?;
-    let mut client = InternalClient::open(api.broker(), &caller.user, &vhost)?;
+    let mut client = InternalClient::open(api.broker(), &caller, &vhost)?;
     let routed = client.publish(exchange, &key, &properties, &payload).await;
     client.close().await;
     Ok(Json(Routed { routed: routed? }))
@@ -71,7 +71,7 @@ fn enter(api: &Api, caller: &Caller, vhost: &str) -> Result<VhostName> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     metadata.vhost(&vhost)?;
-    if metadata.permission(&caller.user, &vhost).is_none() {
+    if !caller.is_operator && metadata.permission(&caller.user, &vhost).is_none() {
         return Err(match caller.is_administrator() {
             true => ApiError::NotAuthorised(crate::error::ACCESS_REFUSED),
             false => ApiError::hidden(),
@@ -200,7 +200,7 @@ async fn get_messages(
         return Err(ApiError::NotFound("queue_not_found".into()));
     }
     let wanted = Wanted::of(&body)?;
-    let mut client = InternalClient::open(api.broker(), &caller.user, &vhost)?;
+    let mut client = InternalClient::open(api.broker(), &caller, &vhost)?;
     let messages = take(&mut client, &QueueName::new(queue), &wanted).await;
     client.close().await;
     Ok(Json(messages?))

@@ -126,6 +126,7 @@ fn answers() -> Vec<Said> {
         said::<shapes::FeatureFlag>(get, "/feature-flags", List),
         said::<shapes::DeprecatedFeature>(get, "/deprecated-features", List),
         said::<shapes::AuthAttempts>(get, "/auth/attempts/{node}", List),
+        said::<shapes::KeyFileLocation>(get, shapes::KEY_FILE_ROUTE, One),
         said::<shapes::Health>(get, "/health/checks/alarms", One),
         said::<shapes::Health>(get, "/health/checks/local-alarms", One),
     ]

@@ -163,7 +163,7 @@ impl Part {
             return Ok(report);
         }
         let begun = tokio::time::Instant::now();
-        let mut client = InternalClient::open(part.api.broker(), &caller.user, &part.vhost)?;
+        let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost)?;
         let moved = move_chosen(&mut client, part.record.id, &chosen).await;
         client.close().await;
         let (moved, refused) = moved?;

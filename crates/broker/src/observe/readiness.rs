@@ -1,0 +1,67 @@
+//! Whether a node is ready, in the sense of a readiness probe.
+//!
+//! Load balancers send clients to a ready node, and a rolling update takes "ready" as permission to
+//! stop the next node. So a node is ready only if it serves clients and also counts towards the
+//! majority of each replica group that it belongs to.
+//!
+//! A queue's group that has lost its majority does not make a node unready. The node still serves
+//! all other queues, and the rule would take every node out of service at once.
+
+use cluster::ReplicaGroup;
+
+use crate::broker::Broker;
+
+/// Why a node is not ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotReady {
+    /// An operator drained the node.
+    #[error("the node is in maintenance mode; end it with `sluicectl revive`")]
+    Drained,
+    /// An operator suspended the AMQP listeners.
+    #[error("the AMQP listeners are suspended; resume them with `sluicectl resume_listeners`")]
+    ListenersSuspended,
+    /// The node cannot reach a majority of the cluster.
+    #[error(
+        "the node cannot reach a majority of its cluster; `sluicectl cluster nodes` shows which nodes are down"
+    )]
+    NoMajority,
+    /// The node lost its log and does not vote yet.
+    #[error("the node is catching up with replica group {group} and does not vote yet")]
+    CatchingUp {
+        /// The number of the group; 0 is the metadata group.
+        group: u32,
+    },
+}
+
+impl Broker {
+    /// Checks that this node serves clients and counts towards the majorities of its groups.
+    ///
+    /// # Errors
+    /// The first reason why it does not.
+    pub fn readiness(&self) -> Result<(), NotReady> {
+        if self.is_drained() {
+            return Err(NotReady::Drained);
+        }
+        if !*self.admission().borrow() {
+            return Err(NotReady::ListenersSuspended);
+        }
+        let Some(replication) = &self.node().replication else {
+            return Ok(());
+        };
+        let metadata = self.metadata_group();
+        if self.is_cut_off() || metadata.is_some_and(|group| !group.has_majority()) {
+            return Err(NotReady::NoMajority);
+        }
+        let metadata = replication.metadata().map(|group| group.status());
+        let queues = replication.groups().map(|group| group.status());
+        for (group, status) in (0..).zip(metadata.into_iter().chain(queues)) {
+            // A node with an empty log learns from the leader whether it is a member.
+            let may_be_member =
+                status.members.is_empty() || status.members.contains(&replication.me());
+            if may_be_member && !status.votes {
+                return Err(NotReady::CatchingUp { group });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! `sluicectl` on the broker's own machine: the operator key, and proxies in the environment.
+
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+use std::process::Stdio;
+
+use crate::stage::{Ran, Stage};
+
+#[test]
+fn every_verb_works_after_the_default_user_is_deleted() {
+    let stage = Stage::set();
+    stage.run("delete_user guest").ok();
+    stage.run("declare queue q").ok();
+    stage.run("declare queue other").ok();
+    stage.run("publish -k q hello").ok();
+    assert!(stage.run("peek q").ok().contains("hello"));
+    assert!(stage.run("get q").ok().contains("hello"));
+    stage.run("move q other").ok();
+    let consumed = stage.run("consume other --until-empty").ok();
+    assert!(consumed.contains("hello"), "{consumed}");
+    assert!(stage.folder().join("operator.key").is_file());
+}
+
+#[test]
+fn events_are_followed_after_the_default_user_is_deleted() {
+    let stage = Stage::set();
+    stage.run("delete_user guest").ok();
+    let mut command = stage.command();
+    command.args(["--url", &format!("http://{}", stage.api), "events"]);
+    let mut events = command.stdout(Stdio::piped()).spawn().expect("the program");
+    let mut output = BufReader::new(events.stdout.take().expect("piped"));
+    let first_line = std::thread::spawn(move || {
+        let mut line = String::new();
+        output.read_line(&mut line).expect("text");
+        line
+    });
+    // Only events that follow the subscription are printed.
+    for number in (0..10_000).take_while(|_| !first_line.is_finished()) {
+        stage.run(&format!("declare queue q{number}")).ok();
+    }
+    events.kill().expect("our own process");
+    events.wait().expect("our own process");
+    let line = first_line.join().expect("no panic");
+    assert!(line.contains("queue"), "{line:?}");
+}
+
+#[test]
+fn the_key_causes_no_failed_login_and_does_not_help_a_named_user() {
+    let stage = Stage::set();
+    assert!(stage.run("whoami").ok().contains("guest"));
+    stage.run("change_password guest other").ok();
+    assert!(stage.run("whoami").ok().contains("operator"));
+    assert_eq!(stage.failed_logins(), 0);
+    stage.run("whoami --user guest").fails_with(65);
+    assert_eq!(stage.failed_logins(), 1);
+}
+
+#[test]
+fn a_wrong_key_gives_no_access() {
+    let stage = Stage::set();
+    stage.run("delete_user guest").ok();
+    let forged = serde_json::json!({"ports": [stage.api.port()], "key": "wrong"});
+    std::fs::write(stage.folder().join("operator.key"), forged.to_string()).expect("a file");
+    stage.run("whoami").fails_with(65);
+}
+
+#[test]
+fn loopback_requests_bypass_every_proxy() {
+    let stage = Stage::set();
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let proxy_url = format!("http://{}", proxy.local_addr().expect("an address"));
+    for variable in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"] {
+        for words in [["list", "queues"], ["health", "ready"]] {
+            let mut command = stage.command();
+            command
+                .env(variable, &proxy_url)
+                .env("SLUICECTL_URL", format!("http://{}", stage.api))
+                .env("SLUICECTL_HEALTH_URL", format!("http://{}", stage.metrics))
+                .args(words);
+            Ran::of(command.output().expect("the program")).ok();
+        }
+    }
+    proxy.set_nonblocking(true).expect("a socket");
+    assert!(proxy.accept().is_err(), "the proxy was contacted");
+}

@@ -1,0 +1,69 @@
+//! `/healthz/ready` and the check before a stop, on which a rolling update relies.
+
+use integration_tests::expect_soon;
+use integration_tests::http::{Answer, Http};
+use serde_json::json;
+
+use crate::trio::{Trio, name_of};
+use crate::{declare_all, queues};
+
+fn probe(trio: &Trio, node: u64, path: &str) -> Answer {
+    let metrics = trio.node(node).metrics().expect("a metrics listener");
+    Http::new(metrics).send("GET", path, None)
+}
+
+#[track_caller]
+fn expect_readiness(trio: &Trio, node: u64, status: u16, words: &str) {
+    expect_soon("the readiness probe", &(status, true), || {
+        let answer = probe(trio, node, "/healthz/ready");
+        (answer.status, answer.text.contains(words))
+    });
+    assert_eq!(probe(trio, node, "/healthz/live").status, 200);
+}
+
+#[test]
+fn a_node_is_not_ready_while_it_is_drained_or_has_no_majority() {
+    let mut trio = Trio::start();
+    let actions = format!("/api/nodes/{}/actions", name_of(1));
+    for (action, status, words) in [("drain", 503, "maintenance mode"), ("revive", 200, "ok")] {
+        let action = json!({"action": action});
+        trio.http(1).ok("POST", &actions, Some(&action));
+        expect_readiness(&trio, 1, status, words);
+    }
+    trio.kill(2);
+    trio.expect_missed(1);
+    expect_readiness(&trio, 1, 200, "ok");
+    // There is no quorum queue, but the metadata store needs this node now.
+    let critical = "/api/health/checks/node-is-quorum-critical";
+    assert_eq!(trio.http(1).send("GET", critical, None).status, 503);
+    trio.kill(3);
+    expect_readiness(&trio, 1, 503, "majority");
+    trio.restart(&[2]);
+    expect_readiness(&trio, 1, 200, "ok");
+}
+
+#[test]
+fn a_node_that_lost_its_disk_is_not_ready_before_it_votes() {
+    let mut trio = Trio::start();
+    declare_all(&trio.channel(1));
+    trio.expect_voters(queues().into_iter());
+    trio.lose_disk(3);
+    trio.restart(&[3]);
+    expect_readiness(&trio, 3, 200, "ok");
+    for queue in queues() {
+        let path = format!("/api/queues/quorum/%2F/{queue}/status");
+        let members = trio.http(3).ok("GET", &path, None);
+        let mut members = members.as_array().expect("a list").iter();
+        let own = members.find(|member| member["Node Name"] == name_of(3));
+        assert_eq!(own.expect("a member")["Membership"], "voter", "{queue}");
+    }
+}
+
+#[test]
+fn a_node_that_is_not_a_member_of_every_group_is_ready() {
+    let trio = Trio::of_nodes(4, &[]);
+    declare_all(&trio.channel(1));
+    for node in 1..=4 {
+        expect_readiness(&trio, node, 200, "ok");
+    }
+}
