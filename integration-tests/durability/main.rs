@@ -2,6 +2,7 @@
 //! Looks at a broker of its own through sockets, processes and the size of its data directory.
 
 mod crash;
+mod descriptors;
 mod flood;
 mod interrupted;
 mod load;

@@ -15,6 +15,7 @@ mod low_water;
 mod socket;
 
 mod connection;
+mod connection_count;
 mod handshake;
 mod heartbeat;
 mod linger;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use auth::Authenticator;
 use broker::{Broker, TlsDetails};
+use futures::FutureExt;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -180,10 +181,14 @@ fn admit(
     shutdown: &CancellationToken,
 ) {
     let connections_max = host.options.now().connections_max;
-    if connections.len() >= connections_max {
-        tracing::warn!(%peer, limit = connections_max, "connection table full");
+    let Some(permit) = host.options.connections.acquire(connections_max) else {
+        tracing::warn!(
+            %peer,
+            limit = connections_max,
+            "connection refused: connection table full; raise `limits.max_connections` or the open files limit"
+        );
         return;
-    }
+    };
     let local = match socket::prepare(&stream).and_then(|()| stream.local_addr()) {
         Ok(local) => local,
         Err(error) => {
@@ -195,16 +200,16 @@ fn admit(
     let (host, shutdown) = (Arc::clone(host), shutdown.clone());
     match host.tls.clone() {
         Some(door) => {
-            connections.spawn(serve_encrypted(stream, door, endpoint, host, shutdown));
+            let serving = serve_encrypted(stream, door, endpoint, host, shutdown);
+            connections.spawn(serving.map(move |()| drop(permit)));
         }
         None => {
             let (reader, writer) = stream.into_split();
             let writer = Arc::new(writer);
             let context = host.context(None, Arc::downgrade(&writer));
             let writer = SharedWriter(writer);
-            connections.spawn(serve_connection(
-                reader, writer, endpoint, context, shutdown,
-            ));
+            let serving = serve_connection(reader, writer, endpoint, context, shutdown);
+            connections.spawn(serving.map(move |()| drop(permit)));
         }
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
+use crate::connection_count::ConnectionCount;
+
 /// The smallest frame size that may be negotiated: the protocol's own minimum. RabbitMQ refuses
 /// below 8192 and thereby shuts out old Node clients.
 // amqp 1.4.2.1.1.6 tune-ok frame-max
@@ -78,24 +80,31 @@ impl AmqpServerOptions {
 }
 
 /// Options that can be replaced while servers run. Connections that come later go by them; those
-/// that are open keep what they were told. Clones share one value.
+/// that are open keep what they were told. Clones share one value, and servers that are given clones
+/// share one connection limit.
 #[derive(Clone, Debug)]
-pub struct LiveOptions(Arc<ArcSwap<AmqpServerOptions>>);
+pub struct LiveOptions {
+    options: Arc<ArcSwap<AmqpServerOptions>>,
+    pub(crate) connections: ConnectionCount,
+}
 
 impl LiveOptions {
     /// Replaces them.
     pub fn set(&self, options: AmqpServerOptions) {
-        self.0.store(Arc::new(options.bounded()));
+        self.options.store(Arc::new(options.bounded()));
     }
 
     pub(crate) fn now(&self) -> Arc<AmqpServerOptions> {
-        self.0.load_full()
+        self.options.load_full()
     }
 }
 
 impl From<AmqpServerOptions> for LiveOptions {
     fn from(options: AmqpServerOptions) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(options.bounded())))
+        Self {
+            options: Arc::new(ArcSwap::from_pointee(options.bounded())),
+            connections: ConnectionCount::default(),
+        }
     }
 }
 

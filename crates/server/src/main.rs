@@ -6,6 +6,7 @@ mod allocator;
 mod boot_definitions;
 mod check;
 mod check_data;
+mod descriptors;
 mod directory;
 mod failure;
 mod first_run;

@@ -13,6 +13,7 @@ use tls::TlsAcceptor;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::descriptors::DescriptorBudget;
 use crate::directory::MetadataDirectory;
 use crate::failure::Failure;
 use crate::logging::LogLevel;
@@ -110,7 +111,8 @@ async fn answer_probes(settings: &Settings, until: CancellationToken) {
 }
 
 async fn open(settings: &Settings, forget_others: bool) -> Result<Broker, Failure> {
-    let mut options = wiring::broker_options(settings);
+    let mut options =
+        DescriptorBudget::of_process().limit_storage(wiring::broker_options(settings));
     options.cluster = cluster(settings)?;
     match &mut options.cluster {
         Some(cluster) => cluster.alone = forget_others,
@@ -168,7 +170,8 @@ async fn begin(
     prepare(settings, broker, first_user).await?;
     let directory = Arc::new(MetadataDirectory(broker.clone()));
     let authenticator = Authenticator::new(wiring::auth_policy(settings), directory);
-    let options = LiveOptions::from(wiring::amqp_options(settings));
+    let descriptors = DescriptorBudget::of_process();
+    let options = LiveOptions::from(descriptors.limit_amqp(wiring::amqp_options(settings)));
     let tls = match wiring::tls_options(settings) {
         Some(options) => Some(TlsAcceptor::load(&options)?),
         None => None,
@@ -176,7 +179,7 @@ async fn begin(
     let management = Management::new(
         broker.clone(),
         authenticator.clone(),
-        wiring::management_options(settings, &loaded.files, door),
+        descriptors.limit_http(wiring::management_options(settings, &loaded.files, door)),
     );
     let parts = Parts {
         level,

@@ -20,6 +20,7 @@ use settings::{Fingerprint, Loaded, PolicyFiles, Settings, SettingsError, Source
 use tls::TlsAcceptor;
 use tokio::sync::oneshot;
 
+use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
 use crate::logging::LogLevel;
 use crate::{first_run, notify, wiring};
@@ -239,7 +240,8 @@ impl<'a> Reload<'a> {
         self.parts
             .authenticator
             .set_policy(wiring::auth_policy(&wanted));
-        self.parts.amqp.set(wiring::amqp_options(&wanted));
+        let amqp = DescriptorBudget::of_process().limit_amqp(wiring::amqp_options(&wanted));
+        self.parts.amqp.set(amqp);
         self.settle_defaults(&wanted);
         self.set_alarm_limits(&wanted);
         self.parts.broker.set_levers(wiring::levers(&wanted));

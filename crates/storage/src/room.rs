@@ -1,8 +1,8 @@
-//! A disk that waits for room instead of failing while the file system is full.
+//! A disk that waits instead of failing while the file system is full or no file descriptor is free.
 //!
-//! A write that found no room has promised nothing, so it may be tried again; a failed sync never is.
-//! Knows calls and their errors; not what is written. Before the storage runs, and when it is being
-//! shut down, a full disk is an error like any other.
+//! A write that found no space, or an open that found no descriptor, has promised nothing, so it may be
+//! tried again. A failed sync never is. Before the storage runs, and when it is being shut down, these
+//! shortages are errors like any other.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::Path;
@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, DiskLock};
 
@@ -43,23 +44,52 @@ impl Room {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Does it, again and again while the disk is full.
-    fn until_done<T>(&self, mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-        let first = call();
-        if !is_full(&first) || !self.patient.load(Ordering::Acquire) {
-            return first;
-        }
+    /// Repeats a call while the disk is full or no descriptor is free.
+    fn until_done<T>(&self, call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        self.repeat_while(|error| is_full(error) || lacks_descriptor(error), call)
+    }
+
+    /// Repeats a call only while no descriptor is free. For calls that sync: those fail in this way
+    /// before they have done anything.
+    fn until_opened<T>(&self, call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        self.repeat_while(lacks_descriptor, call)
+    }
+
+    fn repeat_while<T>(
+        &self,
+        is_shortage: fn(&io::Error) -> bool,
+        mut call: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let is_disk_full = match call() {
+            Err(error) if is_shortage(&error) && self.patient.load(Ordering::Acquire) => {
+                is_full(&error)
+            }
+            first => return first,
+        };
         if self.waiting.fetch_add(1, Ordering::AcqRel) == 0 {
-            tracing::error!("the disk is full; what is to be stored waits for room");
+            match is_disk_full {
+                true => tracing::error!("the disk is full; what is to be stored waits for room"),
+                false => tracing::error!(
+                    "out of file descriptors; the storage waits for one and publishers are blocked. \
+                     Close connections or raise the open files limit"
+                ),
+            }
         }
-        let done = self.retry(&mut call);
+        let done = self.retry(is_shortage, &mut call);
         if self.waiting.fetch_sub(1, Ordering::AcqRel) == 1 && done.is_ok() {
-            tracing::info!("the disk has room again");
+            match is_disk_full {
+                true => tracing::info!("the disk has room again"),
+                false => tracing::info!("file descriptors are available again"),
+            }
         }
         done
     }
 
-    fn retry<T>(&self, call: &mut impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn retry<T>(
+        &self,
+        is_shortage: fn(&io::Error) -> bool,
+        call: &mut impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
         loop {
             let mut given_up = self.given_up.lock();
             if !*given_up {
@@ -68,18 +98,25 @@ impl Room {
             let last = *given_up;
             drop(given_up);
             let tried = call();
-            if last || !is_full(&tried) {
+            if last || !tried.as_ref().is_err_and(is_shortage) {
                 return tried;
             }
         }
     }
 }
 
-fn is_full<T>(result: &io::Result<T>) -> bool {
-    let kind = result.as_ref().err().map(io::Error::kind);
+fn is_full(error: &io::Error) -> bool {
     matches!(
-        kind,
-        Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
+}
+
+/// Whether the process, or the whole system, has reached its limit of open files.
+fn lacks_descriptor(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::MFILE | Errno::NFILE)
     )
 }
 
@@ -109,7 +146,7 @@ impl Disk for PatientDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.disk.list(dir)
+        self.room.until_opened(|| self.disk.list(dir))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -118,11 +155,11 @@ impl Disk for PatientDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.file(self.disk.open(path)?))
+        Ok(self.file(self.room.until_opened(|| self.disk.open(path))?))
     }
 
     fn open_for_blocks(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.file(self.disk.open_for_blocks(path)?))
+        Ok(self.file(self.room.until_opened(|| self.disk.open_for_blocks(path))?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -138,15 +175,22 @@ impl Disk for PatientDisk {
     }
 
     fn remove_gently(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
-        self.disk.remove_gently(path, is_urgent)
+        match self.disk.remove_gently(path, is_urgent) {
+            // A plain removal needs no descriptor. The first attempt may have removed the name already.
+            Err(error) if lacks_descriptor(&error) => match self.disk.remove(path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                removed => removed,
+            },
+            removed => removed,
+        }
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.sync_dir(dir)
+        self.room.until_opened(|| self.disk.sync_dir(dir))
     }
 
     fn sync_tree(&self, dir: &Path) -> io::Result<()> {
-        self.disk.sync_tree(dir)
+        self.room.until_opened(|| self.disk.sync_tree(dir))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
