@@ -23,6 +23,7 @@ mod metadata;
 mod net;
 mod overview;
 mod readiness;
+mod retries;
 mod roster;
 mod scene;
 mod small_journal;

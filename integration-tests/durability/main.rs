@@ -8,6 +8,7 @@ mod interrupted;
 mod load;
 mod oracle;
 mod restart;
+mod retries;
 mod stop;
 mod storm;
 

@@ -393,6 +393,23 @@ impl Channel {
             .collect()
     }
 
+    /// Takes `count` messages out of a queue that refused them at first, and answers their texts, sorted. Declares
+    /// queues meanwhile, which makes the broker retry.
+    #[track_caller]
+    pub fn take_retried(&self, queue: &str, count: usize) -> Vec<String> {
+        let texts = std::cell::RefCell::new(Vec::new());
+        expect_soon(&format!("messages taken from {queue}"), &count, || {
+            let unrelated = self.declare(&QueueSpec::durable("").exclusive());
+            self.delete(&unrelated.name);
+            let mut texts = texts.borrow_mut();
+            texts.extend(self.take_all(queue));
+            texts.len()
+        });
+        let mut texts = texts.into_inner();
+        texts.sort();
+        texts
+    }
+
     /// Starts a consumer and tells its tag.
     #[track_caller]
     pub fn consume(&self, spec: &ConsumerSpec) -> String {
