@@ -14,6 +14,7 @@ use std::time::Duration;
 use amqp::{Properties, Table};
 use broker_core::ExchangeName;
 use broker_core::dead_letter::{self, Death};
+use broker_core::queue::EntryId;
 use broker_core::router::{RouteRequest, Routed, carbon_copy_keys};
 use broker_core::settings::QueueSettings;
 use tokio::sync::Notify;
@@ -25,6 +26,7 @@ use crate::node::Node;
 use crate::observe::DeathStrategy;
 use crate::observe::incidents::HeldBecause;
 use crate::origin::{DeadLetterReceipt, Origin};
+use crate::progress::{Progress, ProgressTable};
 use crate::queue::{DeadLetterJob, Queue};
 use crate::record::{Blob, EntryMeta, NewMessage};
 use crate::route::{InlineTurn, Route};
@@ -43,6 +45,8 @@ pub(crate) struct Departing {
     is_served: bool,
     /// Why others are held, and since when (milliseconds since the epoch).
     pub(crate) held: Option<(HeldBecause, u64)>,
+    /// Which targets have the messages that others refused.
+    pub(crate) progress: ProgressTable,
 }
 
 impl Departing {
@@ -147,10 +151,33 @@ fn publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) {
     }
 }
 
-/// Who tells the queue what became of a dead letter that it keeps.
-pub(crate) fn receipt(job: &DeadLetterJob, route: &Route) -> Option<Arc<DeadLetterReceipt>> {
-    let receipt = || DeadLetterReceipt::new(job.queue, job.entry, route.verdicts());
-    job.kept.then(|| Arc::new(receipt()))
+/// Sends a message that its source keeps to these parts of its route. The source is told what became of it.
+pub(crate) fn send_kept(
+    node: &Node,
+    source: &Arc<Queue>,
+    entry: EntryId,
+    progress: Progress,
+    parts: &[Arc<Route>],
+    meta: &EntryMeta,
+    message: &NewMessage<'_>,
+) {
+    if parts.is_empty() {
+        // Whatever refused it is no target any more.
+        return source.dead_lettered(node, entry, Ok(()));
+    }
+    let verdicts: u32 = parts.iter().map(|part| part.verdicts()).sum();
+    let receipt = Arc::new(DeadLetterReceipt::new(source.id, entry, progress, verdicts));
+    let mut turn = InlineTurn::default();
+    for part in parts {
+        part.send(node, meta, message, &mut turn, || Origin::DeadLetter {
+            receipt: receipt.clone(),
+            targets: part.targets().into(),
+        });
+        if turn.is_full() {
+            turn.end(node);
+        }
+    }
+    turn.end(node);
 }
 
 /// Fails when no target takes the message.
@@ -182,6 +209,7 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
         settings: &record.settings,
         blob,
         headers: &headers,
+        seed: job.progress.seed,
     };
     let route = Arc::new(letter.route(node, queue, exchange)?);
     if route.is_empty() {
@@ -206,17 +234,22 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
         delivery_count: job.delivery_count,
         acquired_count: job.acquired_count,
     };
-    let receipt = receipt(job, &route);
-    route.admit_internal(node, &message);
-    let mut turn = InlineTurn::default();
-    route.send(node, &meta, &message, &mut turn, || match &receipt {
-        Some(receipt) => Origin::DeadLetter(receipt.clone()),
-        None => {
+    if job.kept {
+        let progress = job.progress.clone();
+        let parts = route.parts(node, &progress);
+        for part in &parts {
+            part.admit_internal(node, &message);
+        }
+        send_kept(node, queue, job.entry, progress, &parts, &meta, &message);
+    } else {
+        route.admit_internal(node, &message);
+        let mut turn = InlineTurn::default();
+        route.send(node, &meta, &message, &mut turn, || {
             node.letters.departed();
             Origin::Letter
-        }
-    });
-    turn.end(node);
+        });
+        turn.end(node);
+    }
     node.counters.dead_lettered();
     Ok(())
 }
@@ -226,6 +259,7 @@ struct Letter<'a> {
     settings: &'a QueueSettings,
     blob: Blob<'a>,
     headers: &'a Table,
+    seed: u64,
 }
 
 impl Letter<'_> {
@@ -251,7 +285,7 @@ impl Letter<'_> {
         };
         let request = RouteRequest {
             extra_keys: &extra_keys,
-            seed: rand::random(),
+            seed: self.seed,
             from_publisher: false,
             ..RouteRequest::publish(
                 exchange.as_str(),

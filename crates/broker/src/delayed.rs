@@ -15,13 +15,12 @@ use broker_core::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
 use broker_core::{ExchangeName, QueueName};
 
 use crate::clock;
-use crate::dead_letterer::receipt;
+use crate::dead_letterer::send_kept;
 use crate::node::Node;
 use crate::observe::incidents::HeldBecause;
-use crate::origin::Origin;
 use crate::queue::{DeadLetterJob, Queue};
 use crate::record::{EntryMeta, NewMessage};
-use crate::route::{InlineTurn, Route};
+use crate::route::Route;
 
 const DELAY_HEADER: &str = "x-delay";
 
@@ -99,7 +98,7 @@ pub(crate) fn release(
     };
     let request = RouteRequest {
         extra_keys: &extra_keys,
-        seed: rand::random(),
+        seed: job.progress.seed,
         from_publisher: false,
         ..RouteRequest::publish(exchange.as_str(), blob.routing_key.as_bytes(), &headers)
     };
@@ -118,11 +117,15 @@ pub(crate) fn release(
         keys_replaced: blob.keys_replaced,
         has_bcc: blob.has_bcc,
     };
-    for history in &routed.histories {
-        node.histories
-            .remember(node, &store.vhost, history, &message);
+    let mut progress = job.progress.clone();
+    if !progress.in_histories {
+        for history in &routed.histories {
+            node.histories
+                .remember(node, &store.vhost, history, &message);
+        }
+        progress.in_histories = !routed.histories.is_empty();
     }
-    let route = Arc::new(Route::routed(node, &store.vhost, &routed));
+    let route = Route::routed(node, &store.vhost, &routed);
     if route.is_empty() {
         tracing::debug!(vhost = %store.vhost, %exchange, "a delayed message has no route");
         store.dead_lettered(node, job.entry, Ok(()));
@@ -140,13 +143,8 @@ pub(crate) fn release(
         delivery_count: 0,
         acquired_count: 0,
     };
-    let receipt = receipt(job, &route);
-    let mut turn = InlineTurn::default();
-    route.send(node, &meta, &message, &mut turn, || match &receipt {
-        Some(receipt) => Origin::DeadLetter(receipt.clone()),
-        None => Origin::Nobody,
-    });
-    turn.end(node);
+    let parts = route.parts(node, &progress);
+    send_kept(node, store, job.entry, progress, &parts, &meta, &message);
     Ok(())
 }
 

@@ -42,6 +42,7 @@ mod origin;
 mod outbox;
 mod placements;
 mod pressure;
+mod progress;
 mod queue;
 mod queue_home;
 mod record;

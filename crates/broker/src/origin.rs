@@ -8,12 +8,14 @@ use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use cluster::NodeId;
+use parking_lot::Mutex;
 
 use crate::groups::Lot;
 use crate::holder::Holder;
 use crate::node::Node;
 use crate::observe::incidents::HeldBecause;
 use crate::outbox::Outgoing;
+use crate::progress::Progress;
 use crate::replication::AwayReceipt;
 use crate::signals::Signal;
 
@@ -32,7 +34,11 @@ pub(crate) enum Origin {
         receipt: Arc<CommitReceipt>,
     },
     /// A dead letter whose source keeps it until it is safe.
-    DeadLetter(Arc<DeadLetterReceipt>),
+    DeadLetter {
+        receipt: Arc<DeadLetterReceipt>,
+        /// The queues and stores that the verdict is about.
+        targets: Box<[QueueId]>,
+    },
     /// A publish of another node's client.
     Away {
         receipt: Arc<AwayReceipt>,
@@ -96,7 +102,7 @@ impl Origin {
             Origin::Channel { holder, .. } | Origin::Commit { holder, .. } => {
                 holder.session.departed(self.messages() as u64);
             }
-            Origin::DeadLetter(_)
+            Origin::DeadLetter { .. }
             | Origin::Away { .. }
             | Origin::Mark { .. }
             | Origin::Ends(_)
@@ -137,36 +143,46 @@ impl CommitReceipt {
 
 /// An at-least-once dead letter on its way to its targets.
 pub(crate) struct DeadLetterReceipt {
-    pub(crate) queue: QueueId,
-    pub(crate) entry: EntryId,
+    queue: QueueId,
+    entry: EntryId,
+    /// What was achieved before this attempt.
+    progress: Progress,
+    /// The targets that have taken it in this attempt.
+    taken: Mutex<Vec<QueueId>>,
     open: AtomicU32,
     rejected: AtomicBool,
 }
 
 impl DeadLetterReceipt {
-    pub(crate) fn new(queue: QueueId, entry: EntryId, verdicts: u32) -> Self {
+    pub(crate) fn new(queue: QueueId, entry: EntryId, progress: Progress, verdicts: u32) -> Self {
         Self {
             queue,
             entry,
+            progress,
+            taken: Mutex::default(),
             open: AtomicU32::new(verdicts),
             rejected: AtomicBool::new(false),
         }
     }
 
-    fn verdict(&self, node: &Node, verdict: Verdict) {
-        if verdict == Verdict::Rejected {
-            self.rejected.store(true, Ordering::Release);
+    fn verdict(&self, node: &Node, targets: &[QueueId], verdict: Verdict) {
+        match verdict {
+            Verdict::Stored => self.taken.lock().extend_from_slice(targets),
+            Verdict::Rejected => self.rejected.store(true, Ordering::Release),
         }
         if self.open.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
-        if let Some(queue) = node.queue(self.queue) {
-            let outcome = match self.rejected.load(Ordering::Acquire) {
-                true => Err(HeldBecause::Refused),
-                false => Ok(()),
-            };
-            queue.dead_lettered(node, self.entry, outcome);
+        let Some(queue) = node.queue(self.queue) else {
+            return;
+        };
+        if !self.rejected.load(Ordering::Acquire) {
+            return queue.dead_lettered(node, self.entry, Ok(()));
         }
+        // First, since the retry may follow at once.
+        let taken = std::mem::take(&mut *self.taken.lock());
+        queue.note_progress(node, self.entry, self.progress.clone(), &taken);
+        queue.dead_lettered(node, self.entry, Err(HeldBecause::Refused));
     }
 }
 
@@ -199,8 +215,8 @@ pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -
                 }
                 holder.session.landed(1);
             }
-            Origin::DeadLetter(receipt) => {
-                receipt.verdict(node, verdict_of(at));
+            Origin::DeadLetter { receipt, targets } => {
+                receipt.verdict(node, targets, verdict_of(at));
             }
             Origin::Away { receipt, place } => {
                 receipt.verdict(node, *place, verdict_of(at));

@@ -52,6 +52,7 @@ use crate::ledger::Ledger;
 use crate::node::Node;
 use crate::observe::deaths::{DeathStrategy, QueueDeaths};
 use crate::observe::incidents::IncidentKind;
+use crate::progress::Progress;
 use crate::record::Lengths;
 use crate::standing::Standing;
 use crate::tenants::in_hand::Counts;
@@ -137,7 +138,6 @@ impl ReadAhead {
 /// A message that leaves a queue for its dead-letter exchange.
 #[derive(Debug)]
 pub(crate) struct DeadLetterJob {
-    pub(crate) queue: QueueId,
     pub(crate) entry: EntryId,
     /// The message; `None` if what is stored is damaged.
     pub(crate) loaded: Option<LoadedBlob>,
@@ -148,6 +148,8 @@ pub(crate) struct DeadLetterJob {
     pub(crate) kept: bool,
     /// What it went through, if anything is known.
     pub(crate) past: Option<Box<Past>>,
+    /// What earlier attempts have achieved.
+    pub(crate) progress: Progress,
 }
 
 /// What must happen once the queue's lock is free again.
@@ -805,6 +807,13 @@ impl QueueState {
             let counts = self.machine.counts();
             counts.messages() == 0 || counts.consumers == 0
         });
+    }
+
+    /// Forgets which targets have its messages: it is deleted, or no longer sees them leave.
+    fn forget_progress(&mut self) {
+        if let Some(letters) = &mut self.letters {
+            letters.progress = Default::default();
+        }
     }
 
     /// Whether the queue was deleted while somebody still had it in hand.

@@ -10,7 +10,7 @@ use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use broker_core::router::Routed;
-use broker_core::settings::QueueKind;
+use broker_core::settings::{Overflow, QueueKind};
 use broker_core::time::Millis;
 use smallvec::SmallVec;
 
@@ -21,6 +21,7 @@ use crate::groups::{self, Publication};
 use crate::node::Node;
 use crate::observe::exchange::ExchangeTraffic;
 use crate::origin::{self, Origin};
+use crate::progress::Progress;
 use crate::queue::{After, Arrivals, Lane, Queue};
 use crate::record::{self, BlobPlace, EntryMeta, NewMessage};
 
@@ -90,6 +91,47 @@ impl Route {
     /// The queues that a message goes to.
     pub(crate) fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.inline.iter().chain(&self.grouped)
+    }
+
+    /// The ids of the queues and stores that a message goes to.
+    pub(crate) fn targets(&self) -> Vec<QueueId> {
+        let stores = self.delays.iter().flat_map(|(store, _)| store.queues());
+        let targets = self.queues().chain(stores);
+        targets.map(|target| target.id).collect()
+    }
+
+    /// The targets that do not have a message yet, as routes with one verdict each.
+    ///
+    /// A verdict does not say which queue refused. So a queue that can refuse or hold a message by itself is a part of
+    /// its own; the others of a lane succeed or fail together, and share one copy.
+    pub(crate) fn parts(&self, node: &Node, progress: &Progress) -> Vec<Arc<Route>> {
+        let mut parts: Vec<Route> = Vec::new();
+        let mut lanes: Vec<(Lane, Vec<Arc<Queue>>)> = Vec::new();
+        for queue in self.queues().filter(|queue| !progress.has(queue.id)) {
+            if can_refuse(node, queue) {
+                parts.push(Route::of(std::iter::once(queue.clone())));
+                continue;
+            }
+            match lanes.iter_mut().find(|(lane, _)| *lane == queue.lane) {
+                Some((_, queues)) => queues.push(queue.clone()),
+                None => lanes.push((queue.lane, vec![queue.clone()])),
+            }
+        }
+        for (_, queues) in lanes {
+            parts.push(Route::of(queues.into_iter()));
+        }
+        for (store, delay_ms) in &self.delays {
+            if !store.queues().any(|store| progress.has(store.id)) {
+                parts.push(Route {
+                    delays: SmallVec::from_buf([(store.clone(), *delay_ms)]),
+                    ..Route::default()
+                });
+            }
+        }
+        for part in &mut parts {
+            part.exchange.clone_from(&self.exchange);
+        }
+        parts.into_iter().map(Arc::new).collect()
     }
 
     /// The names of the queues that a message goes to, also of those that live elsewhere.
@@ -188,6 +230,17 @@ impl Route {
             turn.add(self, meta, message, origin());
         }
     }
+}
+
+/// Whether a queue has limits by which it refuses or holds a message that other queues of its lane take.
+fn can_refuse(node: &Node, queue: &Queue) -> bool {
+    let settings = node.settings_of(queue);
+    let is_limited = settings.max_length.is_some() || settings.max_length_bytes.is_some();
+    let refuses = matches!(
+        settings.overflow,
+        Overflow::RejectPublish | Overflow::RejectPublishDlx
+    );
+    (is_limited && refuses) || !queue.gate.is_free()
 }
 
 /// The stores of the delayed exchanges that hold a message back.

@@ -33,6 +33,7 @@ impl Queue {
     pub(crate) fn close(self: &Arc<Self>, node: &Node) {
         let mut state = self.state.lock();
         state.deleted = true;
+        state.forget_progress();
         let consumers: Vec<(HolderId, ConsumerTag)> = state
             .machine
             .consumers()

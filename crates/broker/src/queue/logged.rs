@@ -130,6 +130,9 @@ impl Queue {
         id: EntryId,
         content: &Content,
     ) {
+        if let Some(letters) = &mut state.letters {
+            letters.progress.forget(id);
+        }
         if let Some((tier, location)) = content.place() {
             node.storage.tier(tier).release(self.store(), &[*location]);
         }

@@ -124,5 +124,6 @@ impl QueueState {
         self.deadline = None;
         self.read_ahead = None;
         self.uncommitted = None;
+        self.forget_progress();
     }
 }

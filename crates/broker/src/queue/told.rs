@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
+use broker_core::metadata::QueueId;
 use broker_core::queue::{Effect, Effects, EntryId, HolderId, Past, TimedOut, TimeoutAction};
 
 use super::{After, DeadLetterJob, Lane, Queue, QueueState};
@@ -14,6 +15,7 @@ use crate::holder::Holder;
 use crate::node::Node;
 use crate::observe::deaths::DeathStrategy;
 use crate::observe::incidents::{HeldBecause, IncidentKind};
+use crate::progress::{Destination, Progress};
 use crate::standing::{Counted, Standing};
 
 /// A dead letter that the machine wants published.
@@ -65,8 +67,9 @@ impl Queue {
         }
         node.letters.departed();
         after.has_letters = true;
-        state.letters.get_or_insert_default().push(DeadLetterJob {
-            queue: self.id,
+        let letters = state.letters.get_or_insert_default();
+        let progress = letters.progress.of(letter.id, Destination::Configured);
+        letters.push(DeadLetterJob {
             entry: letter.id,
             loaded,
             reason: letter.reason,
@@ -74,7 +77,25 @@ impl Queue {
             acquired_count: letter.acquired_count,
             kept: letter.kept,
             past: letter.past,
+            progress,
         });
+    }
+
+    /// An attempt to republish a message has not reached all targets: the next one leaves out those that have it.
+    pub(crate) fn note_progress(
+        &self,
+        node: &Node,
+        entry: EntryId,
+        mut progress: Progress,
+        taken: &[QueueId],
+    ) {
+        progress.add(taken, |target| node.queue(target).is_some());
+        let mut state = self.state.lock();
+        // Otherwise nothing would free the row.
+        if !self.has_stepped_down(node, &state) && state.machine.entry(entry).is_some() {
+            let letters = state.letters.get_or_insert_default();
+            letters.progress.note(entry, progress);
+        }
     }
 
     /// A message stays in the queue, counted and standing so: the log learns of it.
