@@ -24,6 +24,7 @@ use broker_core::queue::{ConsumerId, EntryId, ReturnCause, Settlement};
 use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
 use tokio::time::timeout;
 
+pub use chosen::PlannedMove;
 pub use consume::{Consume, GotMessage};
 pub use publish::Publish;
 pub use topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};

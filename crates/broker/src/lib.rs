@@ -63,8 +63,8 @@ mod warming;
 
 pub use broker::Broker;
 pub use channel::{
-    BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GotMessage, Publish,
-    QueueDeclared,
+    BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GotMessage,
+    PlannedMove, Publish, QueueDeclared,
 };
 pub use check::{CheckError, DataReport, QueueFound, check_data};
 pub use cluster::Secret as ClusterSecret;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::observe::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
-use broker::{Broker, Channel, Outbox, Outgoing, Publish, Session, SessionOptions};
+use broker::{Broker, Channel, Outbox, Outgoing, PlannedMove, Publish, Session, SessionOptions};
+use broker_core::metadata::QueueId;
 use broker_core::{Refusal, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -36,6 +37,13 @@ pub(crate) struct Copy {
     pub(crate) body: Vec<u8>,
 }
 
+/// A move whose parts are published.
+struct BegunMove<'a> {
+    planned: PlannedMove<'a>,
+    /// The publish number of each part; `None` for one that came back or was refused at once.
+    tags: Vec<Option<u64>>,
+}
+
 /// What the broker said of the messages that are under way.
 #[derive(Debug, Default)]
 struct Verdicts {
@@ -53,6 +61,10 @@ struct Verdict {
 }
 
 impl Verdict {
+    fn is_acked(&self, tag: u64) -> bool {
+        !self.open.contains(&tag) && !self.nacked.contains(&tag)
+    }
+
     fn settle(&mut self, tag: u64, multiple: bool, taken: bool) {
         let settled: Vec<u64> = match multiple {
             true => self.open.range(..=tag).copied().collect(),
@@ -145,10 +157,11 @@ impl InternalClient {
         properties: &[u8],
         body: &[u8],
     ) -> Result<bool> {
-        let (tag, returned) = self.begin(exchange, routing_key, properties, body)?;
+        let publish = mandatory(exchange, routing_key, properties, body);
+        let (tag, returned) = self.begin(|channel| channel.publish(publish))?;
         self.channel.end_turn();
-        let nacked = self.confirmed().await?;
-        if nacked.contains(&tag) {
+        self.confirmed().await?;
+        if self.verdicts.state.lock().nacked.remove(&tag) {
             // rabbitmq: POST of a message that a queue refuses
             let why = "rejected Unable to publish message. Check queue limits.";
             return Err(ApiError::bad_request(why));
@@ -156,38 +169,76 @@ impl InternalClient {
         Ok(!returned)
     }
 
-    /// Publishes all and waits until the broker has taken or refused each. Answers which of them
-    /// a queue has.
+    /// Publishes messages that the channel holds in a queue, given with their entries, and waits until the broker has
+    /// taken or refused each. Answers which of them all their targets have.
     ///
     /// # Errors
     /// The broker does not confirm them in time.
-    pub(crate) async fn publish_all(&mut self, copies: &[&Copy]) -> Result<Vec<bool>> {
-        let mut begun = Vec::with_capacity(copies.len());
-        for copy in copies {
-            let Copy {
-                exchange,
-                routing_key,
-                properties,
-                body,
-            } = copy;
-            // What the rules refuse stays where it is, as what no queue takes.
-            begun.push(self.begin(exchange, routing_key, properties, body).ok());
+    pub(crate) async fn move_all(
+        &mut self,
+        queue: QueueId,
+        copies: &[(u64, &Copy)],
+    ) -> Result<Vec<bool>> {
+        let mut moves = Vec::with_capacity(copies.len());
+        for (entry, copy) in copies {
+            moves.push(self.begin_move(queue, *entry, copy));
         }
         self.channel.end_turn();
-        let nacked = self.confirmed().await?;
-        let is_taken = |begun: Option<(u64, bool)>| {
-            begun.is_some_and(|(tag, returned)| !returned && !nacked.contains(&tag))
-        };
-        Ok(begun.into_iter().map(is_taken).collect())
+        let in_time = self.confirmed().await;
+        let mut moved = Vec::with_capacity(moves.len());
+        for begun in moves {
+            moved.push(begun.is_some_and(|begun| self.end_move(begun, in_time.is_ok())));
+        }
+        in_time.map(|()| moved)
     }
 
-    /// Publishes one message; answers its number, and whether it came back at once.
+    /// `None` when the rules refuse the message: it stays where it is, like one that no queue takes.
+    fn begin_move<'a>(
+        &mut self,
+        queue: QueueId,
+        entry: u64,
+        copy: &'a Copy,
+    ) -> Option<BegunMove<'a>> {
+        let publish = mandatory(
+            &copy.exchange,
+            &copy.routing_key,
+            &copy.properties,
+            &copy.body,
+        );
+        let planned = self.channel.plan_move(queue, entry, publish).ok()??;
+        let mut tags = Vec::with_capacity(planned.parts());
+        for part in 0..planned.parts() {
+            let begun = self.begin(|channel| {
+                channel.publish_part(&planned, part);
+                Ok(())
+            });
+            tags.push(match begun {
+                Ok((tag, false)) => Some(tag),
+                Ok((_, true)) | Err(_) => None,
+            });
+        }
+        Some(BegunMove { planned, tags })
+    }
+
+    /// Answers whether the message may leave its queue. If not, the queue learns which targets have it.
+    fn end_move(&self, begun: BegunMove<'_>, is_in_time: bool) -> bool {
+        let BegunMove { planned, tags } = begun;
+        let confirmed: Vec<usize> = {
+            let verdict = self.verdicts.state.lock();
+            let is_acked = |part: &usize| tags[*part].is_some_and(|tag| verdict.is_acked(tag));
+            (0..tags.len()).filter(is_acked).collect()
+        };
+        let is_moved = is_in_time && confirmed.len() == tags.len();
+        if !is_moved {
+            self.channel.note_confirmed_parts(planned, &confirmed);
+        }
+        is_moved
+    }
+
+    /// Makes one publish; answers its number, and whether it came back at once.
     fn begin(
         &mut self,
-        exchange: &str,
-        routing_key: &str,
-        properties: &[u8],
-        body: &[u8],
+        publish: impl FnOnce(&mut Channel) -> Result<(), Refusal>,
     ) -> Result<(u64, bool)> {
         self.channel.confirm_select()?;
         let tag = self.published + 1;
@@ -196,14 +247,7 @@ impl InternalClient {
             verdict.returned = false;
             verdict.open.insert(tag);
         }
-        let sent = self.channel.publish(Publish {
-            exchange,
-            routing_key,
-            mandatory: true,
-            immediate: false,
-            properties,
-            body,
-        });
+        let sent = publish(&mut self.channel);
         let mut verdict = self.verdicts.state.lock();
         if let Err(refusal) = sent {
             verdict.open.remove(&tag);
@@ -213,8 +257,8 @@ impl InternalClient {
         Ok((tag, verdict.returned))
     }
 
-    /// Waits until nothing is under way; answers what was nacked.
-    async fn confirmed(&self) -> Result<BTreeSet<u64>> {
+    /// Waits until nothing is under way.
+    async fn confirmed(&self) -> Result<()> {
         let all = tokio::time::timeout(CONFIRM_TIMEOUT, self.verdicts.confirmed()).await;
         all.map_err(|_| ApiError::Broken("a message was not confirmed in time".into()))
     }
@@ -227,17 +271,32 @@ impl InternalClient {
 }
 
 impl Verdicts {
-    async fn confirmed(&self) -> BTreeSet<u64> {
+    async fn confirmed(&self) {
         loop {
             let arrived = self.arrived.notified();
-            {
-                let mut verdict = self.state.lock();
-                if verdict.open.is_empty() {
-                    return std::mem::take(&mut verdict.nacked);
-                }
+            let is_settled = self.state.lock().open.is_empty();
+            if is_settled {
+                return;
             }
             arrived.await;
         }
+    }
+}
+
+/// A publish that comes back when it has no route.
+fn mandatory<'a>(
+    exchange: &'a str,
+    routing_key: &'a str,
+    properties: &'a [u8],
+    body: &'a [u8],
+) -> Publish<'a> {
+    Publish {
+        exchange,
+        routing_key,
+        mandatory: true,
+        immediate: false,
+        properties,
+        body,
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use amqp::{Content, Properties, PropertiesBuilder};
 use broker_core::channel::{ChannelMode, Verdict};
+use broker_core::metadata::QueueId;
 use broker_core::router::has_carbon_copies;
 use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
 use smallvec::SmallVec;
@@ -21,6 +22,7 @@ use crate::node::Node;
 use crate::observe::partners::SentCounts;
 use crate::origin::{self, CommitReceipt, Origin};
 use crate::outbox::{MessageView, Outgoing};
+use crate::progress::Progress;
 use crate::queue::Queue;
 use crate::record::{EntryMeta, NewMessage, PutPublish};
 use crate::replies::{REPLY_QUEUE, ReplyName};
@@ -160,6 +162,16 @@ impl Channel {
         Ok((!is_traced).then_some(put))
     }
 
+    /// Takes a publish that passed its checks, outside of runs and transactions.
+    pub(super) fn take_singly(&mut self, publish: &Publish<'_>, prepared: &Prepared) {
+        let session = &self.holder.session;
+        self.access.charge(session, publish.body.len());
+        if self.node.firehose.runs_in(&session.options.vhost) {
+            self.tell_published(publish, prepared);
+        }
+        self.send(publish, prepared, None);
+    }
+
     /// Tells the firehose of a publish.
     // rabbitmq: one of a transaction is told when it comes, not at the commit.
     #[cold]
@@ -182,7 +194,11 @@ impl Channel {
 
     /// Checks a publish and finds its route.
     #[inline(never)]
-    fn prepare(&mut self, publish: &Publish<'_>, is_cut_off: bool) -> Result<Prepared, Refusal> {
+    pub(super) fn prepare(
+        &mut self,
+        publish: &Publish<'_>,
+        is_cut_off: bool,
+    ) -> Result<Prepared, Refusal> {
         let properties = Properties::trusted(publish.properties);
         self.access.check_publish(
             &self.node,
@@ -554,6 +570,31 @@ impl Prepared {
             Some(exchange) => live.through_exchange(exchange.clone()),
             None => live,
         });
+    }
+
+    /// One publish for each part of its route that does not have the message yet. One without a route stays whole, so
+    /// that it is returned.
+    pub(super) fn split(mut self, node: &Node, progress: &mut Progress) -> Vec<Self> {
+        let mut histories = std::mem::take(&mut self.histories);
+        if progress.in_histories {
+            histories.clear();
+        }
+        progress.in_histories |= !histories.is_empty() && !self.is_unsure;
+        let routes = match self.route.is_empty() {
+            true => vec![self.route.clone()],
+            false => self.route.parts(node, progress),
+        };
+        let parts = routes.into_iter().map(|route| Self {
+            route,
+            histories: std::mem::take(&mut histories),
+            ..self.clone()
+        });
+        parts.collect()
+    }
+
+    /// The ids of the queues and stores that it goes to.
+    pub(super) fn targets(&self) -> Vec<QueueId> {
+        self.route.targets()
     }
 
     /// The message as it is stored.

@@ -81,6 +81,14 @@ impl Queue {
         });
     }
 
+    /// What earlier attempts to republish a message to this destination have achieved.
+    pub(crate) fn progress_of(&self, entry: EntryId, destination: Destination) -> Progress {
+        self.with_state(|state| {
+            let letters = state.letters.get_or_insert_default();
+            letters.progress.of(entry, destination)
+        })
+    }
+
     /// An attempt to republish a message has not reached all targets: the next one leaves out those that have it.
     pub(crate) fn note_progress(
         &self,

@@ -2,6 +2,7 @@
 //!
 //! A message is held before it is published and settled after its target has confirmed it, so it
 //! is never lost, and is doubled only when the node dies in between. What no queue takes stays.
+//! So does what only some targets take; a repeated move goes to the others only.
 
 use axum::Json;
 use axum::extract::State;
@@ -286,8 +287,11 @@ async fn move_chosen(
         .iter()
         .filter(|chosen| held.binary_search(&chosen.entry).is_ok())
         .collect();
-    let copies: Vec<&Copy> = ours.iter().map(|chosen| &chosen.copy).collect();
-    let taken = client.publish_all(&copies).await?;
+    let copies: Vec<(u64, &Copy)> = ours
+        .iter()
+        .map(|chosen| (chosen.entry, &chosen.copy))
+        .collect();
+    let taken = client.move_all(queue, &copies).await?;
     let mut moved = Vec::new();
     let mut refused = Vec::new();
     for (chosen, taken) in ours.iter().zip(taken) {
