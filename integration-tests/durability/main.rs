@@ -3,6 +3,7 @@
 
 mod crash;
 mod descriptors;
+mod deleted_vhost;
 mod flood;
 mod interrupted;
 mod load;

@@ -233,7 +233,7 @@ fn deleting_a_vhost_takes_everything_in_it() {
         bind x -> a k in v
         user u
         permission u .* .* .* in v
-        delete-vhost v => deleted queue b VhostDeleted; deleted queue a VhostDeleted; deleted vhost v
+        delete-vhost v => deleted queue b VhostDeleted; deleted queue a VhostDeleted; deleted exchange x; deleted vhost v
         delete-vhost v => nothing
         queues =>
         bindings =>
