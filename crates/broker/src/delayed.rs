@@ -103,11 +103,16 @@ pub(crate) fn release(
         ..RouteRequest::publish(exchange.as_str(), blob.routing_key.as_bytes(), &headers)
     };
     let mut routed = Routed::default();
-    node.metadata
-        .read()
-        .vhost(&store.vhost)
-        .and_then(|vhost| vhost.route(&request, &mut routed))
-        .map_err(|_| HeldBecause::ExchangeMissing)?;
+    let metadata = node.metadata.read();
+    // The names may be those of a newer exchange, with another store.
+    let vhost = metadata.vhost(&store.vhost).ok().filter(|vhost| {
+        let found = vhost.exchange(exchange.as_str());
+        found.is_some_and(|found| found.record().delay_store == Some(store.id))
+    });
+    vhost
+        .and_then(|vhost| vhost.route(&request, &mut routed).ok())
+        .ok_or(HeldBecause::ExchangeMissing)?;
+    drop(metadata);
     let message = NewMessage {
         exchange: blob.exchange,
         routing_key: blob.routing_key,

@@ -53,6 +53,10 @@ impl Histories {
                     .unwrap_or(RECENT_HISTORY_LENGTH_DEFAULT)
             }) as usize
         };
+        // The exchange was deleted meanwhile.
+        if length == 0 {
+            return;
+        }
         let mut blob = Vec::with_capacity(message.blob_len());
         record::put_blob(&mut blob, message);
         let key = (vhost.clone(), exchange.clone());
@@ -70,6 +74,11 @@ impl Histories {
     /// The exchange is gone.
     pub(crate) fn forget(&self, vhost: &VhostName, exchange: &ExchangeName) {
         self.by_exchange.remove(&(vhost.clone(), exchange.clone()));
+    }
+
+    /// The node has missed changes of the metadata: any exchange may be a new one under an old name.
+    pub(crate) fn forget_all(&self) {
+        self.by_exchange.clear();
     }
 
     /// A queue was bound: it gets what went before.

@@ -388,6 +388,17 @@ impl Node {
         }
     }
 
+    /// Drops those of these stores whose queue or delayed exchange was deleted without this node dropping them.
+    pub(crate) fn drop_deleted_stores(&self, stores: Vec<StoreId>) {
+        for store in stores {
+            // In this order: a queue is published before it counts as heard of.
+            let id = QueueId(store.0);
+            if self.knows_of(id) && self.queue(id).is_none() {
+                self.storage.drop_store(store);
+            }
+        }
+    }
+
     /// Storage has failed, or cannot be read: the node takes no more work.
     pub(crate) fn fail(&self, why: &str) {
         self.failure.fail(why);

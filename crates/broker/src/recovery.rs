@@ -121,6 +121,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         if has_metadata && control.is_none() && !replication.was_in_a_cluster() {
             return Err(OpenError::NotClustered);
         }
+        node.drop_deleted_stores(on_disk);
         let checkpoints = stores.checkpoints.into_iter();
         replication.keep_unclaimed(checkpoints.map(|(store, (_, checkpoint))| (store, checkpoint)));
         return Ok(replayed);

@@ -145,9 +145,18 @@ impl Metadata {
                 why: QueueGone::VhostDeleted,
             });
         }
-        for exchange in gone.exchanges() {
+        let mut exchanges: Vec<_> = gone.exchanges().collect();
+        exchanges.sort_unstable_by_key(|exchange| exchange.record().name.clone());
+        for exchange in exchanges {
             self.exchange_count -= 1;
             self.binding_count -= exchange.outgoing_count();
+            // The standard ones are part of the vhost, and were not reported when they came either.
+            if !is_standard_exchange(exchange.record().name.as_str()) {
+                events.push(MetadataEvent::ExchangeDeleted {
+                    record: exchange.record().clone(),
+                    auto: false,
+                });
+            }
         }
         for permissions in self.permissions.values_mut() {
             permissions.remove(vhost);

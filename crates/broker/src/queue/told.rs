@@ -227,6 +227,10 @@ impl Queue {
     /// when they go again.
     fn note_held(&self, node: &Node, why: Option<HeldBecause>) {
         let before = self.with_state(|state| {
+            // Nothing is told of a queue that was deleted meanwhile.
+            if state.deleted {
+                return why;
+            }
             let letters = state.letters.get_or_insert_default();
             let before = letters.held.map(|(why, _)| why);
             if before != why {

@@ -43,6 +43,7 @@ pub(super) fn install_metadata(
     let tenants_before = tenants(node);
     node.metadata.restore(blob)?;
     node.metadata.ask_again();
+    node.histories.forget_all();
     node.firehose.adjust(&node.metadata.read());
     replication.refresh_nodes(node);
     let left = declare_missing(node);
@@ -55,11 +56,7 @@ pub(super) fn install_metadata(
         }
     }
     // Of queues whose declaration was not applied again since the start.
-    for store in node.storage.segments().stores() {
-        if store.0 < next.0 && !left.contains(&QueueId(store.0)) {
-            node.storage.drop_store(store);
-        }
-    }
+    node.drop_deleted_stores(node.storage.segments().stores());
     tell_tenants(node, tenants_before);
     Ok(())
 }
