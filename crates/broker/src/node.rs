@@ -234,7 +234,7 @@ impl Node {
                 MetadataEvent::UserDeleted { user } => {
                     let refusal = Refusal::UserDeleted { user: user.clone() };
                     self.close_sessions(refusal, |session| session.options.user == *user);
-                    self.in_hand_limits_changed(&Tenant::User(user.clone()));
+                    self.forget_tenant(&Tenant::User(user.clone()));
                 }
                 MetadataEvent::UserLimitsChanged { user } => {
                     self.in_hand_limits_changed(&Tenant::User(user.clone()));
@@ -245,18 +245,28 @@ impl Node {
                 MetadataEvent::VhostTracing { .. } => {
                     self.firehose.adjust(&self.metadata.read());
                 }
-                MetadataEvent::VhostDeleted { vhost } => {
-                    self.firehose.adjust(&self.metadata.read());
-                    self.flow.memory.forget_vhost(vhost);
-                    let refusal = Refusal::VhostDeleted {
-                        vhost: vhost.clone(),
-                    };
-                    self.close_sessions(refusal, |session| session.options.vhost == *vhost);
-                    self.in_hand_limits_changed(&Tenant::Vhost(vhost.clone()));
-                }
+                MetadataEvent::VhostDeleted { vhost } => self.forget_vhost(vhost),
                 _ => {}
             }
         }
+    }
+
+    /// Ends what the node keeps under the name of a deleted vhost. Its queues and exchanges have gone before.
+    fn forget_vhost(&self, vhost: &VhostName) {
+        self.firehose.adjust(&self.metadata.read());
+        self.flow.memory.forget_vhost(vhost);
+        for session in &self.sessions {
+            if session.options.vhost == *vhost {
+                session.is_vhost_deleted.store(true, Ordering::Release);
+            }
+        }
+        self.traffic.vhost_deleted(vhost);
+        self.incidents.forget_vhost(vhost);
+        let refusal = Refusal::VhostDeleted {
+            vhost: vhost.clone(),
+        };
+        self.close_sessions(refusal, |session| session.options.vhost == *vhost);
+        self.forget_tenant(&Tenant::Vhost(vhost.clone()));
     }
 
     /// A queue is declared. Messages for it may be here already.

@@ -25,6 +25,7 @@ pub(crate) mod traffic;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_core::metadata::{ConnectionId, ExchangeRecord, QueueId, QueueRecord};
@@ -176,6 +177,10 @@ impl Broker {
         for session in &self.node().sessions {
             let channels = session.channels.lock().clone();
             for channel in channels {
+                if session.is_vhost_deleted.load(Ordering::Acquire) {
+                    total += channel.traffic_counts();
+                    continue;
+                }
                 let vhost = by_vhost.entry(session.options.vhost.clone()).or_default();
                 *vhost += channel.traffic_counts();
             }
@@ -184,6 +189,14 @@ impl Broker {
             total += *counts;
         }
         (by_vhost, total)
+    }
+
+    /// A number for each vhost that was created since the node started. A new vhost under an old name has another one.
+    pub fn vhost_generations(&self) -> HashMap<VhostName, u64> {
+        let generations = self.node().traffic.generations.iter();
+        generations
+            .map(|entry| (entry.key().clone(), *entry.value()))
+            .collect()
     }
 
     /// What deleted queues of a type did while they were there.

@@ -100,6 +100,8 @@ pub(crate) struct SessionShared {
     waiting: Mutex<VecDeque<(Arc<Queue>, ConsumerId)>>,
     /// Whether the connection ever declared an exclusive queue.
     pub(crate) owns_exclusive: AtomicBool,
+    /// Whether its vhost was deleted: what it did counts for no new vhost of that name.
+    pub(crate) is_vhost_deleted: AtomicBool,
     /// In the order of their ids.
     pub(crate) channels: Mutex<Vec<Arc<Holder>>>,
     pub(crate) flow: SessionFlow,
@@ -154,6 +156,7 @@ impl SessionShared {
             landed: Notify::new(),
             waiting: Mutex::default(),
             owns_exclusive: AtomicBool::new(false),
+            is_vhost_deleted: AtomicBool::new(false),
             channels: Mutex::default(),
             flow: SessionFlow::new(client),
             memory,

@@ -29,6 +29,13 @@ use crate::session::{SessionOptions, SessionShared};
 const CONNECTION_WAIT_MS_MAX: u64 = 5_000;
 
 impl Node {
+    /// A user or vhost is deleted: a new one of its name does not wait for what it has used.
+    pub(crate) fn forget_tenant(&self, tenant: &Tenant) {
+        self.connection_rates.forget(tenant);
+        self.publish_rates.forget(tenant);
+        self.in_hand_limits_changed(tenant);
+    }
+
     /// Open connections of the vhost, and of the user; none where nobody limits them, for all are looked at.
     pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
         let (user, vhost) = (&options.user, &options.vhost);
@@ -106,6 +113,10 @@ impl Node {
 pub(crate) struct ConnectionRates(Mutex<HashMap<Tenant, RateGate>>);
 
 impl ConnectionRates {
+    fn forget(&self, tenant: &Tenant) {
+        self.0.lock().remove(tenant);
+    }
+
     /// Takes a place at the gate of one tenant.
     fn enter(&self, tenant: &Tenant, per_second: u64) -> Result<Duration, Refusal> {
         let refused = || Refusal::TenantLimit {
@@ -193,6 +204,10 @@ pub(crate) struct PublishRates(Mutex<HashMap<(TenantThing, Tenant), SharedGate>>
 type SharedGate = Arc<Mutex<RateGate>>;
 
 impl PublishRates {
+    fn forget(&self, tenant: &Tenant) {
+        self.0.lock().retain(|(_, holder), _| holder != tenant);
+    }
+
     fn gate(&self, what: TenantThing, holder: &Tenant) -> SharedGate {
         let mut gates = self.0.lock();
         if gates.len() >= PUBLISH_RATES_MAX {
@@ -245,5 +260,27 @@ impl Broker {
             .try_fold(Duration::ZERO, |longest, (tenant, per_second)| {
                 Ok(longest.max(node.connection_rates.enter(tenant, *per_second)?))
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rates_of_a_deleted_tenant_are_forgotten_and_those_of_others_stay() {
+        let tenants = ["gone", "stays"].map(|name| Tenant::Vhost(VhostName::new(name)));
+        let (connections, publishes) = (ConnectionRates::default(), PublishRates::default());
+        for tenant in &tenants {
+            assert!(connections.enter(tenant, 1).is_ok());
+            publishes.gate(TenantThing::PublishBytesRate, tenant);
+        }
+        let [gone, stays] = tenants;
+        connections.forget(&gone);
+        publishes.forget(&gone);
+        let connecting: Vec<Tenant> = connections.0.lock().keys().cloned().collect();
+        let publishing: Vec<Tenant> = publishes.0.lock().keys().map(|key| key.1.clone()).collect();
+        assert_eq!(connecting, publishing);
+        assert_eq!(connecting, [stays]);
     }
 }

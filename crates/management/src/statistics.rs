@@ -7,7 +7,7 @@ mod ages;
 mod sampler;
 mod series;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::time::Duration;
 
@@ -61,6 +61,8 @@ pub(crate) struct Statistics {
     connections: Table<ConnectionId, 2>,
     exchanges: Table<(VhostName, ExchangeName), 2>,
     vhosts: Table<VhostName, 14>,
+    /// As of the last pass; see `Broker::vhost_generations`.
+    generations: HashMap<VhostName, u64>,
     node: TrafficSeries,
     churn: ChurnSeries,
     process: ProcessSeries,
@@ -115,6 +117,21 @@ impl Statistics {
     /// How long messages have been in their queues.
     pub(crate) fn ages(&self) -> &Ages {
         &self.ages
+    }
+
+    /// Forgets the samples of vhosts that were deleted and created again since the last pass.
+    fn forget_replaced_vhosts(&mut self, generations: HashMap<VhostName, u64>) {
+        let replaced: HashSet<VhostName> = generations
+            .keys()
+            .filter(|vhost| self.generations.get(*vhost) != generations.get(*vhost))
+            .cloned()
+            .collect();
+        if !replaced.is_empty() {
+            self.vhosts.retain(|vhost, _| !replaced.contains(vhost));
+            self.exchanges
+                .retain(|(vhost, _), _| !replaced.contains(vhost));
+        }
+        self.generations = generations;
     }
 
     /// Forgets the past.
@@ -229,13 +246,18 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
 
     /// Forgets what the pass did not see.
     fn end(&mut self) {
-        let Self { rows, active, pass } = self;
-        rows.retain(|_, row| {
-            let is_there = row.pass == *pass;
-            if !is_there && row.series().is_some() {
+        let pass = self.pass;
+        self.retain(|_, row| row.pass == pass);
+    }
+
+    fn retain(&mut self, stays: impl Fn(&K, &Row<N>) -> bool) {
+        let Self { rows, active, .. } = self;
+        rows.retain(|key, row| {
+            let is_kept = stays(key, row);
+            if !is_kept && row.series().is_some() {
                 *active -= 1;
             }
-            is_there
+            is_kept
         });
     }
 }
@@ -286,6 +308,20 @@ mod tests {
             table.sample(*key, at_s * 1000, [*value]);
         }
         table.end();
+    }
+
+    #[test]
+    fn a_vhost_that_is_created_again_loses_the_samples_of_its_name() {
+        let vhost = VhostName::new("v");
+        let generation = |number: u64| HashMap::from([(vhost.clone(), number)]);
+        let mut statistics = Statistics::default();
+        statistics.forget_replaced_vhosts(generation(1));
+        statistics.vhosts.sample(vhost.clone(), 5_000, [1; 14]);
+        statistics.forget_replaced_vhosts(generation(1));
+        assert!(statistics.vhost(&vhost).is_some());
+        statistics.forget_replaced_vhosts(generation(2));
+        assert!(statistics.vhost(&vhost).is_none());
+        assert_eq!(statistics.vhosts.active, 0);
     }
 
     #[test]

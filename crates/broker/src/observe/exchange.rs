@@ -120,13 +120,14 @@ impl ExchangeTable {
         }
     }
 
-    /// The same for all exchanges of a vhost.
-    pub(super) fn forget_all_of(&self, vhost: &VhostName) {
-        self.by_name.retain(|(of, _), traffic| {
-            if of == vhost {
+    /// The same for all exchanges that are gone, by vhost and name.
+    pub(crate) fn forget_where(&self, is_gone: impl Fn(&VhostName, &str) -> bool) {
+        self.by_name.retain(|(vhost, name), traffic| {
+            let goes = is_gone(vhost, name);
+            if goes {
                 self.keep(traffic);
             }
-            of != vhost
+            !goes
         });
     }
 

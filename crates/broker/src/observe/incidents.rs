@@ -186,6 +186,12 @@ impl Incidents {
         recent.push_back(incident);
     }
 
+    /// The vhost is deleted: a new one of its name must not show its queues and clients. The counts stay.
+    pub(crate) fn forget_vhost(&self, vhost: &VhostName) {
+        let mut recent = self.recent.lock();
+        recent.retain(|incident| incident.vhost != *vhost);
+    }
+
     /// The last incidents, oldest first.
     pub(super) fn recent(&self) -> Vec<Incident> {
         self.recent.lock().iter().cloned().collect()

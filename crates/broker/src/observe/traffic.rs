@@ -204,8 +204,11 @@ pub(crate) struct NodeTraffic {
     pub(crate) exchanges: ExchangeTable,
     /// Of channels that are closed, by vhost. Bounded by the vhosts that exist.
     closed: DashMap<VhostName, TrafficCounts>,
-    /// Of channels whose vhost is gone.
+    /// Of channels whose vhost is gone. Locked while a row of `closed` is made or removed.
     of_deleted_vhosts: Mutex<TrafficCounts>,
+    /// A number for each vhost that was created since the start. Bounded by the vhosts that exist.
+    pub(super) generations: DashMap<VhostName, u64>,
+    vhosts_created: AtomicU64,
     /// Of channels that are closed.
     sizes: Mutex<SizeCounts>,
     /// Of queues that are deleted: classic, quorum.
@@ -304,9 +307,25 @@ impl NodeTraffic {
         for sent in holder.sent() {
             sent.exchange.keep(&sent);
         }
-        let vhost = holder.session.options.vhost.clone();
-        *self.closed.entry(vhost).or_default() += holder.traffic_counts();
         *self.sizes.lock() += holder.traffic.sizes.counts();
+        let (session, counts) = (&holder.session, holder.traffic_counts());
+        let mut of_deleted_vhosts = self.of_deleted_vhosts.lock();
+        if session.is_vhost_deleted.load(Ordering::Acquire) {
+            *of_deleted_vhosts += counts;
+        } else {
+            let vhost = session.options.vhost.clone();
+            *self.closed.entry(vhost).or_default() += counts;
+        }
+    }
+
+    /// A vhost has ended, and its sessions are marked: what it did stays in the sums of the node only.
+    pub(crate) fn vhost_deleted(&self, vhost: &VhostName) {
+        self.generations.remove(vhost);
+        self.exchanges.forget_where(|of, _| of == vhost);
+        let mut of_deleted_vhosts = self.of_deleted_vhosts.lock();
+        if let Some((_, counts)) = self.closed.remove(vhost) {
+            *of_deleted_vhosts += counts;
+        }
     }
 
     /// A queue has ended: what it did stays in the sums.
@@ -351,11 +370,12 @@ impl NodeTraffic {
             MetadataEvent::ExchangeDeleted { record, .. } => {
                 self.exchanges.forget(&record.vhost, record.name.as_str());
             }
-            MetadataEvent::VhostDeleted { vhost } => {
-                if let Some((_, counts)) = self.closed.remove(vhost) {
-                    *self.of_deleted_vhosts.lock() += counts;
-                }
-                self.exchanges.forget_all_of(vhost);
+            MetadataEvent::VhostPut {
+                vhost,
+                created: true,
+            } => {
+                let generation = self.vhosts_created.fetch_add(1, Ordering::Relaxed);
+                self.generations.insert(vhost.clone(), generation);
             }
             _ => {}
         }

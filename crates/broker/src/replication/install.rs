@@ -43,7 +43,7 @@ pub(super) fn install_metadata(
     let tenants_before = tenants(node);
     node.metadata.restore(blob)?;
     node.metadata.ask_again();
-    node.histories.forget_all();
+    forget_exchanges(node);
     node.firehose.adjust(&node.metadata.read());
     replication.refresh_nodes(node);
     let left = declare_missing(node);
@@ -59,6 +59,16 @@ pub(super) fn install_metadata(
     node.drop_deleted_stores(node.storage.segments().stores());
     tell_tenants(node, tenants_before);
     Ok(())
+}
+
+/// Ends what is kept under the names of exchanges that were deleted in the changes that this node has missed.
+fn forget_exchanges(node: &Node) {
+    node.histories.forget_all();
+    let metadata = node.metadata.read();
+    node.traffic.exchanges.forget_where(|vhost, name| {
+        let vhost = metadata.vhost(vhost).ok();
+        vhost.and_then(|vhost| vhost.exchange(name)).is_none()
+    });
 }
 
 fn tenants(node: &Node) -> HashSet<Tenant> {

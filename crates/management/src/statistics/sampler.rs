@@ -31,8 +31,11 @@ pub(crate) async fn run(api: WeakApi) {
 /// for the broker.
 fn sample(api: &Api) {
     let at_ms = now_ms();
+    // Before the counts, so that those of an old vhost never pass for a new one's.
+    let generations = api.broker().vhost_generations();
     let look = Look::at(api);
     let mut statistics = api.statistics().lock();
+    statistics.forget_replaced_vhosts(generations);
     let Statistics {
         queues,
         channels,
@@ -43,6 +46,7 @@ fn sample(api: &Api) {
         churn,
         process,
         ages,
+        ..
     } = &mut *statistics;
     queues.begin();
     for (queue, values) in look.queues {
