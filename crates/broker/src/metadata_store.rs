@@ -354,3 +354,21 @@ impl StateMachine for MetadataMachine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_cannot_be_read_is_reported_as_failed() {
+        let value = format!("{}{}", "[".repeat(127), "]".repeat(127));
+        let change = format!(r#"{{"change":"set_global_parameter","name":"p","value":{value}}}"#);
+        let mut entry = (change.len() as u32).to_le_bytes().to_vec();
+        entry.extend_from_slice(change.as_bytes());
+        let store = MetadataStore::new(Metadata::default(), Weak::new(), None);
+        let mut failed = Vec::new();
+        store.apply_entry(1, &entry, |_, outcome, _| failed.push(outcome.is_err()));
+        assert_eq!(failed, [true]);
+        assert_eq!(store.read().global_parameters().count(), 0);
+    }
+}

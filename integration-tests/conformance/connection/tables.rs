@@ -1,7 +1,9 @@
 //! Field tables and properties on their way through the broker.
 
+use integration_tests::request::queue_declare;
 use integration_tests::{
     Channel, Delivery, Properties, Publication, QueueSpec, Table, Trial, Value, conformance,
+    own_broker,
 };
 
 /// A message with `properties` after its way through a queue.
@@ -194,5 +196,55 @@ fn a_quorum_queue_relays_properties_as_they_came() {
         let properties = properties.header("a", 1).header("b", Value::Void);
         let delivery = relayed_by(&channel, &queue, properties.clone());
         assert_eq!(delivery.properties, properties);
+    });
+}
+
+/// A value that makes the table which holds it `levels` levels deep.
+fn nested(levels: usize) -> Value {
+    (1..levels).fold(Value::from("leaf"), |value, _| {
+        Value::Table(Table::default().with("k", value))
+    })
+}
+
+// rabbitmq: client libraries write and read up to 100 levels.
+#[test]
+fn headers_nested_100_deep_come_back_and_survive_dead_lettering() {
+    conformance(|trial| {
+        let channel = trial.channel();
+        let (queue, dead) = (trial.queue("relay"), trial.queue("dead"));
+        channel.declare(&QueueSpec::durable(&dead));
+        let spec = QueueSpec::durable(&queue)
+            .argument("x-dead-letter-exchange", "")
+            .argument("x-dead-letter-routing-key", &dead)
+            .argument("deep", nested(100));
+        channel.declare(&spec);
+        let properties = Properties::default().header("deep", nested(100));
+        let delivery = relayed_by(&channel, &queue, properties);
+        assert_eq!(delivery.properties.get("deep"), Some(&nested(100)));
+        channel.discard(&delivery);
+        let letter = channel.get_soon(&dead);
+        assert_eq!(letter.properties.get("deep"), Some(&nested(100)));
+    });
+}
+
+// Our own limit: RabbitMQ has none.
+#[test]
+fn a_table_nested_101_deep_closes_with_501_and_names_the_limit() {
+    own_broker(|| {
+        let trial = Trial::shared();
+        let queue = trial.queue("deep");
+        let expect_limit = |channel: &Channel| {
+            let close = channel.connection().expect_close(0);
+            assert_eq!(close.code, 501, "{close:?}");
+            assert!(close.text.contains("the limit of 100 levels"), "{close:?}");
+        };
+        let declaring = trial.channel();
+        let spec = QueueSpec::durable(&queue).argument("deep", nested(101));
+        declaring.send(&queue_declare(&spec));
+        expect_limit(&declaring);
+        let publishing = trial.channel();
+        let properties = Properties::default().header("deep", nested(101));
+        publishing.publish(&Publication::to_queue(&queue, "body").with(properties));
+        expect_limit(&publishing);
     });
 }

@@ -1,6 +1,8 @@
 //! Values and tables: nothing is lost on the wire or in JSON, and bounds hold.
 
-use amqp::{Properties, ShortString, Spelling, TABLE_DEPTH_MAX, Table, TableError, Value};
+use amqp::{
+    Properties, PropertiesBuilder, ShortString, Spelling, TABLE_DEPTH_MAX, Table, TableError, Value,
+};
 use proptest::prelude::*;
 
 use crate::strategies::table;
@@ -86,6 +88,56 @@ fn the_deepest_table_can_be_read_back_from_json_within_a_document() {
         serde_json::from_value::<Table>(value).expect("reads"),
         deepest
     );
+}
+
+/// `value` inside so many levels of tables.
+fn wrapped(value: Value, levels: usize) -> Table {
+    let wrap = |value: Value| -> Table { [("k", value)].into_iter().collect() };
+    (1..levels).fold(wrap(value), |table, _| wrap(Value::Table(table)))
+}
+
+#[test]
+fn tables_of_every_depth_survive_json() {
+    // This byte array looks like a packed value.
+    let bytes = Value::ByteArray(b"\0V".as_slice().into());
+    let array = Value::Array(vec![bytes.clone(), Value::F64(f64::NAN)]);
+    for levels in 1..100 {
+        for value in [&bytes, &array] {
+            let table = wrapped(value.clone(), levels);
+            let json = serde_json::to_string(&table).expect("writes");
+            let read: Table = serde_json::from_str(&json).expect("reads");
+            assert_eq!(read, table, "{levels} levels");
+        }
+    }
+}
+
+#[test]
+fn the_stored_form_packs_what_is_below_level_33() {
+    let stored = |levels: usize, innermost: &str| {
+        let open = r#"[["k",{"Table":"#.repeat(levels - 1);
+        let close = "}]]".repeat(levels - 1);
+        format!(r#"{open}[["k",{innermost}]]{close}"#)
+    };
+    let json = |levels| serde_json::to_string(&wrapped(Value::Void, levels)).expect("writes");
+    assert_eq!(json(33), stored(33, r#""Void""#));
+    let packed = r#"{"ByteArray":"\u0000F\u0000\u0000\u0000\u0003\u0001kV"}"#;
+    assert_eq!(json(34), stored(33, packed));
+    // Release 0.1.0 did not pack.
+    let unpacked: Table = serde_json::from_str(&stored(40, r#""Void""#)).expect("reads");
+    assert_eq!(unpacked, wrapped(Value::Void, 40));
+}
+
+#[test]
+fn accepted_headers_stay_readable_when_the_broker_wraps_them() {
+    let headers = wrapped(Value::Void, TABLE_DEPTH_MAX + 2);
+    let block = PropertiesBuilder::new().headers(&headers).build();
+    assert!(Properties::parse(&block).is_err());
+    let edited = PropertiesBuilder::from(Properties::trusted(&block)).header("x", 1_i32);
+    let edited = edited.expect("the headers are read").build();
+    let properties = Properties::trusted(&edited);
+    assert_eq!(properties.header("x"), Some(Value::I32(1)));
+    let read = properties.headers().expect("a table").expect("present");
+    assert_eq!(read.get("k"), headers.get("k"));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
 use crate::client::{Client, Left, open, quorum};
 
 /// Small files, so that a few thousand messages pass through all of storage.
-fn small_files(dir: &Path) -> BrokerOptions {
+pub(crate) fn small_files(dir: &Path) -> BrokerOptions {
     let mut options = BrokerOptions::new(dir);
     options.storage = StorageOptions {
         journal_file_bytes: 64 << 10,

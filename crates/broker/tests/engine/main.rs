@@ -8,5 +8,6 @@ mod durability;
 mod flow;
 mod idle;
 mod messages;
+mod metadata;
 mod quorum;
 mod tenants;

@@ -126,6 +126,28 @@ fn definitions_travel_through_a_file_and_differences_show() {
 }
 
 #[test]
+fn arguments_at_the_nesting_limit_travel_through_json_and_yaml_files() {
+    let stage = Stage::set();
+    let lists = |levels: usize| format!("{}1{}", "[".repeat(levels), "]".repeat(levels));
+    stage
+        .run(&format!("declare queue q -a deep={}", lists(99)))
+        .ok();
+    for file in ["all.json", "all.yaml"] {
+        stage.run(&format!("definitions export {file}")).ok();
+        stage.run("delete queue q").ok();
+        stage.run(&format!("definitions import {file}")).ok();
+        stage.run(&format!("definitions diff {file}")).ok();
+        let listed = stage.run("list queues -o json").ok();
+        let dense: String = listed.split_whitespace().collect();
+        assert!(dense.contains(&lists(99)), "{file}: {dense}");
+    }
+    let too_deep = format!(r#"{{"queues": {}}}"#, lists(200));
+    std::fs::write(stage.folder().join("deep.json"), too_deep).expect("written");
+    let error = stage.run("definitions import deep.json").fails_with(65);
+    assert!(error.contains("the limit of 100 levels"), "{error}");
+}
+
+#[test]
 fn waiting_ends_with_an_own_code_when_the_time_is_over() {
     let stage = Stage::set();
     stage.run("wait ready").ok();

@@ -1,5 +1,6 @@
 //! The program from outside: options, ready line, start-up errors, signals, exit codes.
 
+mod nesting;
 mod reload;
 mod support;
 mod tasks;

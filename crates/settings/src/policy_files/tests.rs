@@ -228,3 +228,15 @@ fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments()
         assert!(value.is_some(), "{key} is not in policies.yaml");
     }
 }
+
+#[test]
+fn a_definition_that_is_nested_too_deep_names_the_limit() {
+    // Within the YAML parser's own limit, and beyond it.
+    for levels in [100, 200] {
+        let value = format!("{}{}", "[".repeat(levels), "]".repeat(levels));
+        let text = ORDERS.replace("limit: 5", &format!("limit: {value}"));
+        let faults = Folder::new().faults(&text);
+        assert_eq!(faults.len(), 1, "{faults:?}");
+        assert!(faults[0].contains("the limit of 100 levels"), "{faults:?}");
+    }
+}
