@@ -48,7 +48,7 @@ fn plain_header(payload: &[u8]) -> Option<(u64, Properties<'_>)> {
 /// Reads a content header and checks what a publish needs of it.
 #[inline(always)]
 fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolFault> {
-    let header = ContentHeader::decode(payload).map_err(|_| ProtocolFault::Internal)?;
+    let header = ContentHeader::decode(payload).map_err(ProtocolFault::of_header)?;
     // rabbitmq: the weight is looked at first.
     if header.weight != 0 {
         return Err(ProtocolFault::HeaderExpected);

@@ -2,7 +2,7 @@
 //!
 //! Refusals of the broker (permissions, missing queues …) are not here: see `broker_core`.
 
-use amqp::{FrameFault, ReplyCode};
+use amqp::{ContentHeaderFault, FrameFault, PropertyError, ReplyCode, TableError};
 
 /// The method that a close names; 0/0 when none is at fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,6 +78,9 @@ pub(crate) enum ProtocolFault {
     /// A malformed property block, which RabbitMQ answers with no more than the bare code.
     #[error("")]
     Internal,
+    /// Message headers that exceed the nesting limit.
+    #[error("message headers: {}", TableError::TooDeep)]
+    HeadersTooDeep,
     /// A method on a channel that is not open.
     #[error("expected 'channel.open'")]
     ChannelNotOpen,
@@ -102,6 +105,17 @@ pub(crate) enum ProtocolFault {
 }
 
 impl ProtocolFault {
+    /// The fault for a content header that cannot be decoded.
+    #[cold]
+    pub(crate) fn of_header(fault: ContentHeaderFault) -> Self {
+        match fault {
+            ContentHeaderFault::Properties(PropertyError::Headers(TableError::TooDeep)) => {
+                Self::HeadersTooDeep
+            }
+            _ => Self::Internal,
+        }
+    }
+
     /// The reply code.
     pub(crate) fn code(&self) -> ReplyCode {
         match self {
@@ -109,7 +123,9 @@ impl ProtocolFault {
             | Self::HeaderExpected
             | Self::HeaderOfOtherClass { .. }
             | Self::BodyExpected => ReplyCode::UnexpectedFrame,
-            Self::BodyTooLong | Self::BodyAnnouncedTooLarge { .. } => ReplyCode::FrameError,
+            Self::BodyTooLong | Self::BodyAnnouncedTooLarge { .. } | Self::HeadersTooDeep => {
+                ReplyCode::FrameError
+            }
             Self::Method { code, .. } => *code,
             Self::Frame(fault) => fault.reply_code(),
             Self::Internal => ReplyCode::InternalError,

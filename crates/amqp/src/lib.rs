@@ -21,6 +21,7 @@ mod properties_builder;
 mod raw_text;
 mod reply_code;
 mod table_codec;
+mod table_serde;
 mod value;
 mod wire;
 

@@ -16,6 +16,7 @@ use crate::content_header::BASIC_CLASS_ID;
 use crate::layout::{Layout, Misfit};
 use crate::notation::push_octets;
 use crate::reply_code::ReplyCode;
+use crate::table_codec::TableError;
 use crate::value::Table;
 use crate::wire::Reader;
 
@@ -101,12 +102,15 @@ impl MethodFault {
     }
 
     /// RabbitMQ's explanation, given the payload that could not be decoded; empty where there is
-    /// none.
+    /// none. For a table that is nested too deep, the explanation names the limit.
     #[must_use]
     pub fn explanation(&self, channel: u16, payload: &[u8]) -> String {
         let arguments = payload.get(METHOD_IDS_BYTES..).unwrap_or_default();
         match self {
             Self::UnknownClass { .. } => String::new(),
+            Self::Malformed { class, method } if has_too_deep_table(*class, *method, arguments) => {
+                TableError::TooDeep.to_string()
+            }
             Self::Malformed { .. } if channel == 0 => String::new(),
             Self::UnknownMethod { .. } | Self::Malformed { .. } => {
                 let mut text = "cannot decode ".to_owned();
@@ -245,6 +249,18 @@ fn decode_other<'a>(class: u16, method: u16, payload: &[u8]) -> Result<Method<'a
         Ok(([], call)) => Ok(Method::Other(Box::new(OtherMethod { call, table }))),
         _ => Err(malformed),
     }
+}
+
+/// Whether the arguments of a method hold a table that exceeds the nesting limit.
+fn has_too_deep_table(class: u16, method: u16, arguments: &[u8]) -> bool {
+    let Layout::Known(slots) = Layout::of(class, method) else {
+        return false;
+    };
+    let Ok(Some(place)) = Layout::walk(slots, arguments) else {
+        return false;
+    };
+    let table = arguments.get(place).unwrap_or_default();
+    matches!(Table::decode_prefixed(table), Err(TableError::TooDeep))
 }
 
 /// Decodes the table at `place` of the arguments, and makes a payload with an empty one instead.

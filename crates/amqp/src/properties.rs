@@ -218,7 +218,7 @@ impl<'a> Properties<'a> {
     /// # Errors
     /// Never for a block that passed [`Properties::parse`].
     pub fn headers(&self) -> Result<Option<Table>, TableError> {
-        self.headers_raw().map(Table::decode).transpose()
+        self.headers_raw().map(Table::decode_trusted).transpose()
     }
 
     /// One header, decoded alone: nothing is allocated for the others.

@@ -9,7 +9,7 @@ use crate::octets::ShortString;
 use crate::properties::{Field, Properties};
 use crate::table_codec::TableError;
 use crate::value::{Table, Value};
-use crate::wire::put_short_string;
+use crate::wire::{Reader, put_short_string};
 
 /// A property block in the making.
 ///
@@ -78,7 +78,10 @@ impl<'a> PropertiesBuilder<'a> {
     /// The headers at hand are not a table; never for a block that passed [`Properties::parse`].
     pub fn edit_headers(self, edit: impl FnOnce(&mut Table)) -> Result<Self, TableError> {
         let mut headers = match self.fields.get(Field::Headers as usize) {
-            Some(Some(bytes)) => Table::decode_prefixed(bytes)?.0,
+            Some(Some(bytes)) => {
+                let block = Reader::new(bytes).long_string();
+                Table::decode_trusted(block.ok_or(TableError::Truncated)?)?
+            }
             _ => Table::new(),
         };
         edit(&mut headers);

@@ -11,9 +11,15 @@ use crate::wire::{Reader, put_length_prefixed, put_long_string, put_short_string
 
 /// How deep tables and arrays may be nested, the outermost table being level 1.
 ///
-/// A table costs three levels of JSON and JSON readers stop at 128, so what was accepted can
-/// always be read back from stored metadata.
-pub const TABLE_DEPTH_MAX: usize = 32;
+/// The broker applies the same limit to values in JSON and YAML. Parsers of those formats stop at
+/// 128 levels, which leaves room for the document around a value.
+pub const TABLE_DEPTH_MAX: usize = 100;
+
+/// How deep the headers of a message that was already accepted are read.
+///
+/// They can exceed [`TABLE_DEPTH_MAX`]: the firehose wraps headers in two more tables, and stored
+/// messages may come from release 0.1.0, whose HTTP API accepted 125 levels.
+const TRUSTED_DEPTH_MAX: usize = 128;
 
 /// Why bytes are not a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +28,7 @@ pub enum TableError {
     #[error("the table is cut short")]
     Truncated,
     /// Nested deeper than [`TABLE_DEPTH_MAX`].
-    #[error("the table is nested deeper than {TABLE_DEPTH_MAX}")]
+    #[error("the table is nested deeper than the limit of {TABLE_DEPTH_MAX} levels")]
     TooDeep,
     /// A value's type octet that nobody has defined.
     #[error("unknown value type {type_octet}")]
@@ -49,7 +55,12 @@ impl Table {
     /// # Errors
     /// Any [`TableError`].
     pub fn decode(block: &[u8]) -> Result<Self, TableError> {
-        decode_table(block, 1)
+        decode_table(block, TABLE_DEPTH_MAX)
+    }
+
+    /// Like [`Table::decode`], for the headers of a message that was already accepted.
+    pub(crate) fn decode_trusted(block: &[u8]) -> Result<Self, TableError> {
+        decode_table(block, TRUSTED_DEPTH_MAX)
     }
 
     /// Decodes a table that begins with its four length octets; also answers how many bytes it
@@ -68,7 +79,7 @@ impl Table {
     /// # Errors
     /// Any [`TableError`].
     pub fn check(block: &[u8]) -> Result<Spelling, TableError> {
-        skip_table(block, 1)
+        skip_table(block, TABLE_DEPTH_MAX)
     }
 
     /// Octets that the entries with such keys take, of a table that was checked.
@@ -81,7 +92,7 @@ impl Table {
             let Some(name) = reader.short_string() else {
                 break;
             };
-            if skip_value(&mut reader, 1).is_err() {
+            if skip_value(&mut reader, TRUSTED_DEPTH_MAX - 1).is_err() {
                 break;
             }
             if wanted(name) {
@@ -91,7 +102,8 @@ impl Table {
         octets
     }
 
-    /// Decodes the value of the first entry with this key and skips all others.
+    /// Decodes the value of the first entry with this key and skips all others, of a table that
+    /// was checked.
     ///
     /// # Errors
     /// Any [`TableError`] met before or in that entry.
@@ -101,9 +113,9 @@ impl Table {
         while !reader.is_empty() {
             let name = reader.short_string().ok_or(TableError::Truncated)?;
             if name == key {
-                return decode_value(&mut reader, 1).map(Some);
+                return decode_value(&mut reader, TRUSTED_DEPTH_MAX - 1).map(Some);
             }
-            skip_value(&mut reader, 1)?;
+            skip_value(&mut reader, TRUSTED_DEPTH_MAX - 1)?;
         }
         Ok(None)
     }
@@ -122,36 +134,32 @@ impl Table {
     }
 }
 
-fn decode_table(block: &[u8], depth: usize) -> Result<Table, TableError> {
-    if depth > TABLE_DEPTH_MAX {
-        return Err(TableError::TooDeep);
-    }
+fn decode_table(block: &[u8], levels: usize) -> Result<Table, TableError> {
+    let levels = levels.checked_sub(1).ok_or(TableError::TooDeep)?;
     let mut table = Table::new();
     let mut reader = Reader::new(block);
     while !reader.is_empty() {
         let key = reader.short_string().ok_or(TableError::Truncated)?;
         table.push(
             ShortString::from_wire(key),
-            decode_value(&mut reader, depth)?,
+            decode_value(&mut reader, levels)?,
         );
     }
     Ok(table)
 }
 
-fn decode_array(block: &[u8], depth: usize) -> Result<Vec<Value>, TableError> {
-    if depth > TABLE_DEPTH_MAX {
-        return Err(TableError::TooDeep);
-    }
+fn decode_array(block: &[u8], levels: usize) -> Result<Vec<Value>, TableError> {
+    let levels = levels.checked_sub(1).ok_or(TableError::TooDeep)?;
     let mut elements = Vec::new();
     let mut reader = Reader::new(block);
     while !reader.is_empty() {
-        elements.push(decode_value(&mut reader, depth)?);
+        elements.push(decode_value(&mut reader, levels)?);
     }
     Ok(elements)
 }
 
-/// `depth` is that of the table or array which holds the value.
-fn decode_value(reader: &mut Reader<'_>, depth: usize) -> Result<Value, TableError> {
+/// `levels` is how many levels of tables and arrays the value may have.
+fn decode_value(reader: &mut Reader<'_>, levels: usize) -> Result<Value, TableError> {
     let type_octet = reader.u8().ok_or(TableError::Truncated)?;
     let value = match type_octet {
         b't' => reader.u8().map(|octet| Value::Bool(octet != 0)),
@@ -175,11 +183,11 @@ fn decode_value(reader: &mut Reader<'_>, depth: usize) -> Result<Value, TableErr
             .map(|bytes| Value::ByteArray(ByteString::from(bytes))),
         b'A' => {
             let block = reader.long_string().ok_or(TableError::Truncated)?;
-            Some(Value::Array(decode_array(block, depth.saturating_add(1))?))
+            Some(Value::Array(decode_array(block, levels)?))
         }
         b'F' => {
             let block = reader.long_string().ok_or(TableError::Truncated)?;
-            Some(Value::Table(decode_table(block, depth.saturating_add(1))?))
+            Some(Value::Table(decode_table(block, levels)?))
         }
         b'V' => Some(Value::Void),
         _ => return Err(TableError::UnknownType { type_octet }),
@@ -194,32 +202,28 @@ fn decode_decimal(reader: &mut Reader<'_>) -> Option<Value> {
     })
 }
 
-fn skip_table(block: &[u8], depth: usize) -> Result<Spelling, TableError> {
-    if depth > TABLE_DEPTH_MAX {
-        return Err(TableError::TooDeep);
-    }
+fn skip_table(block: &[u8], levels: usize) -> Result<Spelling, TableError> {
+    let levels = levels.checked_sub(1).ok_or(TableError::TooDeep)?;
     let mut reader = Reader::new(block);
     let mut spelling = Spelling::Common;
     while !reader.is_empty() {
         reader.short_string().ok_or(TableError::Truncated)?;
-        spelling = spelling.max(skip_value(&mut reader, depth)?);
+        spelling = spelling.max(skip_value(&mut reader, levels)?);
     }
     Ok(spelling)
 }
 
-fn skip_array(block: &[u8], depth: usize) -> Result<Spelling, TableError> {
-    if depth > TABLE_DEPTH_MAX {
-        return Err(TableError::TooDeep);
-    }
+fn skip_array(block: &[u8], levels: usize) -> Result<Spelling, TableError> {
+    let levels = levels.checked_sub(1).ok_or(TableError::TooDeep)?;
     let mut reader = Reader::new(block);
     let mut spelling = Spelling::Common;
     while !reader.is_empty() {
-        spelling = spelling.max(skip_value(&mut reader, depth)?);
+        spelling = spelling.max(skip_value(&mut reader, levels)?);
     }
     Ok(spelling)
 }
 
-fn skip_value(reader: &mut Reader<'_>, depth: usize) -> Result<Spelling, TableError> {
+fn skip_value(reader: &mut Reader<'_>, levels: usize) -> Result<Spelling, TableError> {
     let type_octet = reader.u8().ok_or(TableError::Truncated)?;
     let fixed_bytes = match type_octet {
         b'V' => 0,
@@ -231,8 +235,8 @@ fn skip_value(reader: &mut Reader<'_>, depth: usize) -> Result<Spelling, TableEr
         b'S' | b'x' | b'A' | b'F' => {
             let block = reader.long_string().ok_or(TableError::Truncated)?;
             return match type_octet {
-                b'A' => skip_array(block, depth.saturating_add(1)),
-                b'F' => skip_table(block, depth.saturating_add(1)),
+                b'A' => skip_array(block, levels),
+                b'F' => skip_table(block, levels),
                 _ => Ok(Spelling::Common),
             };
         }

@@ -2,7 +2,7 @@
 //!
 //! A table keeps the order, the types and the duplicate keys it came with, because a message's
 //! headers are handed on. Knows nothing of what any key means. How values look as bytes is
-//! `table_codec`'s knowledge.
+//! `table_codec`'s knowledge, and how tables are stored is `table_serde`'s.
 
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub enum Value {
     /// `A`
     Array(Vec<Value>),
     /// `F`
-    Table(Table),
+    Table(#[serde(with = "entries")] Table),
     /// `V`
     Void,
 }
@@ -113,6 +113,15 @@ impl Value {
         match self {
             Self::Array(elements) => Some(elements),
             _ => None,
+        }
+    }
+
+    /// The number of levels of tables and arrays; 0 for any other value.
+    fn depth(&self) -> usize {
+        match self {
+            Self::Array(elements) => 1 + elements.iter().map(Self::depth).max().unwrap_or(0),
+            Self::Table(table) => table.depth(),
+            _ => 0,
         }
     }
 
@@ -190,8 +199,7 @@ value_from! {
 ///
 /// Searching is linear: tables of the protocol are a handful of entries, and their size is
 /// bounded by the frame they arrive in.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table(Vec<(ShortString, Value)>);
 
 impl Table {
@@ -271,6 +279,13 @@ impl Table {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// The number of levels of tables and arrays, this table included.
+    #[must_use]
+    pub fn depth(&self) -> usize {
+        let below = self.0.iter().map(|(_, value)| value.depth());
+        1 + below.max().unwrap_or(0)
+    }
 }
 
 /// Entries in the order given; duplicate keys are kept.
@@ -310,6 +325,26 @@ impl<'a> IntoIterator for &'a Table {
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.iter()
+    }
+}
+
+/// Serializes a table as the list of its entries.
+pub(crate) mod entries {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::Table;
+
+    pub(crate) fn serialize<S: Serializer>(
+        table: &Table,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        table.0.serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Table, D::Error> {
+        Vec::deserialize(deserializer).map(Table)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use amqp::protocol::{AMQPClass, connection};
-use amqp::{FrameDecoder, FrameFault, FrameKind, Method, ProtocolHeader, Table};
+use amqp::{FrameDecoder, FrameFault, FrameKind, Method, MethodFault, ProtocolHeader, Table};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::HandshakeFault;
@@ -88,7 +88,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
 
 fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), HandshakeFault> {
     let method = Method::decode(payload);
-    let method = method.map_err(|fault| HandshakeFault::Protocol(fault.to_string()))?;
+    let method = method.map_err(|fault| HandshakeFault::Protocol(describe(fault, payload)))?;
     if let Method::Other(other) = method
         && let AMQPClass::Connection(method) = other.call
     {
@@ -97,4 +97,15 @@ fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), 
     Err(HandshakeFault::Protocol(
         "method of another class before the connection is open".into(),
     ))
+}
+
+/// The log text for a method that cannot be decoded. It names the nesting limit if that is the cause.
+fn describe(fault: MethodFault, payload: &[u8]) -> String {
+    let explanation = fault.explanation(0, payload);
+    match fault {
+        MethodFault::Malformed { .. } if !explanation.is_empty() => {
+            format!("{fault}: {explanation}")
+        }
+        _ => fault.to_string(),
+    }
 }
