@@ -180,6 +180,8 @@ impl Priority {
     fn parse(term: &Term) -> Option<Self> {
         match term {
             Term::Integer(number) => Some(Self(*number as f64)),
+            // Also matches -0.0, which is stored as 0 and must rank as 0 before a restart too.
+            Term::Float(0.0) => Some(Self(0.0)),
             Term::Float(number) if number.is_finite() => Some(Self(*number)),
             _ => None,
         }
