@@ -22,6 +22,7 @@ pub mod rate;
 pub mod refusal;
 pub mod router;
 pub mod settings;
+pub mod storable;
 pub mod term;
 pub mod time;
 

@@ -281,6 +281,15 @@ pub enum Refusal {
     /// A name or key that no short string holds.
     #[error("{what} name is longer than {} bytes", crate::names::NAME_BYTES_MAX)]
     NameTooLong { what: Box<str> },
+    /// A value with more levels than the nesting limit allows.
+    #[error(
+        "{what} is nested deeper than the limit of {} levels; use a flatter structure",
+        amqp::TABLE_DEPTH_MAX
+    )]
+    NestedTooDeep { what: Box<str> },
+    /// A plain value that holds NaN or an infinity, which cannot be stored.
+    #[error("{what} holds NaN or an infinite number; use a finite number or a string")]
+    NumberNotFinite { what: Box<str> },
     /// An empty queue name on a channel that declared none.
     #[error("no previously declared queue")]
     NoPreviousQueue,

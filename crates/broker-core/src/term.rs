@@ -70,6 +70,16 @@ impl Term {
         }
     }
 
+    /// The number of levels of maps and lists; 0 for any other value.
+    pub fn depth(&self) -> usize {
+        let below = match self {
+            Self::List(elements) => elements.iter().map(Term::depth).max(),
+            Self::Map(entries) => entries.iter().map(|(_, value)| value.depth()).max(),
+            _ => return 0,
+        };
+        1 + below.unwrap_or(0)
+    }
+
     /// `[{<<"key">>,value},…]`, the way error texts list settings.
     pub(crate) fn pairs(entries: &[(Box<str>, Term)]) -> String {
         let shown: Vec<String> = entries
@@ -80,7 +90,7 @@ impl Term {
     }
 
     /// The table of arguments that a map stands for: whole numbers become `long`, others `double`.
-    /// Keys longer than a short string are cut off the table.
+    /// Keys longer than a short string are cut off the table; `storable::table_of` refuses them.
     // rabbitmq: arguments of the HTTP API
     pub fn to_table(&self) -> Table {
         let Self::Map(entries) = self else {
@@ -140,10 +150,10 @@ impl From<&Table> for Term {
             table
                 .iter()
                 .map(|(key, value)| {
-                    (
-                        String::from_utf8_lossy(key.as_bytes()).into(),
-                        Term::from(value),
-                    )
+                    // Replacement characters can make a key too long to be imported again.
+                    let mut key = String::from_utf8_lossy(key.as_bytes()).into_owned();
+                    key.truncate(key.floor_char_boundary(amqp::SHORT_STRING_BYTES_MAX));
+                    (key.into_boxed_str(), Term::from(value))
                 })
                 .collect(),
         )

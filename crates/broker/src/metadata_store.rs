@@ -4,13 +4,14 @@
 //! asked. Readers take a short lock and never hold it across an await.
 
 mod asking;
+mod json;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use broker_core::Refusal;
 use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
+use broker_core::{Refusal, storable};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
@@ -99,7 +100,7 @@ impl MetadataStore {
 
     /// Goes on from a checkpoint.
     pub(crate) fn restore(&self, blob: &[u8]) -> Result<(), OpenError> {
-        let snapshot: Snapshot = serde_json::from_slice(blob).map_err(OpenError::metadata)?;
+        let snapshot: Snapshot = json::read_checkpoint(blob).map_err(OpenError::metadata)?;
         if snapshot.format != SNAPSHOT_FORMAT {
             return Err(OpenError::MetadataFormat {
                 found: snapshot.format,
@@ -130,6 +131,11 @@ impl MetadataStore {
     /// Proposes a change; the answer comes when it is durable and applied.
     pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<Answered> {
         let (answer, receiver) = oneshot::channel();
+        if let Err(refusal) = storable::check_change(change) {
+            // The receiver is still alive, so this cannot fail.
+            let _ = answer.send((0, Err(refusal)));
+            return receiver;
+        }
         let Some(staging) = self.staging.get() else {
             return receiver;
         };
@@ -172,16 +178,18 @@ impl MetadataStore {
         while let Some((asked, bytes, after)) = next_change(rest) {
             rest = after;
 
-            match serde_json::from_slice::<MetadataChange>(bytes) {
+            match json::read_change(bytes) {
                 Ok(change) => {
                     let outcome = self.apply_change(index, &change);
                     each(&change, outcome, asked);
                 }
                 Err(error) => {
                     tracing::error!(index, %error, "a change of the metadata cannot be read");
+                    let what =
+                        format!("the change cannot be read back and was not applied: {error}");
                     each(
                         &MetadataChange::DropTransient { node: None },
-                        Ok(Outcome::default()),
+                        Err(Refusal::Broken { what: what.into() }),
                         asked,
                     );
                 }

@@ -6,8 +6,8 @@
 use amqp::Table;
 
 use super::{
-    BindingDefinition, Definitions, ParameterDefinition, UserDefinition, VhostDefinition,
-    VhostMetadata,
+    BindingDefinition, Definitions, ParameterDefinition, QueueDefinition, UserDefinition,
+    VhostDefinition, VhostMetadata,
 };
 use crate::arguments::QUEUE_TYPE;
 use crate::metadata::{
@@ -18,6 +18,7 @@ use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyOrigin, PolicyScope};
 use crate::refusal::{Refusal, ResourceKind, Result};
 use crate::settings::QueueKind;
+use crate::storable::table_of;
 use crate::term::Term;
 
 /// The hash that a user record is taken to have when it names none.
@@ -65,7 +66,8 @@ impl Definitions {
     ///
     /// # Errors
     /// `DefinitionsNameless`, and `DefinitionsVhostMissing` for an element of a vhost that neither exists nor is
-    /// defined. Everything else shows when the changes are applied.
+    /// defined, and those of `table_of` for arguments. Everything else shows when the changes are
+    /// applied.
     pub fn changes(&self, metadata: &Metadata) -> Result<Vec<MetadataChange>> {
         self.check_elements()?;
         let mut import = Import::new(metadata, None);
@@ -110,7 +112,7 @@ impl Definitions {
     /// ignored, users and permissions as well.
     ///
     /// # Errors
-    /// `DefinitionsVhostMissing`.
+    /// `DefinitionsVhostMissing`, and those of `table_of` for arguments.
     pub fn changes_in(
         &self,
         metadata: &Metadata,
@@ -292,6 +294,7 @@ impl<'a> Import<'a> {
                 .existing(&vhost)
                 .is_some_and(|found| found.exchange(exchange.name.as_str()).is_some());
             if !exists && !is_predeclared(exchange.name.as_str()) {
+                let what = format!("the argument table of exchange '{}'", exchange.name);
                 self.changes.push(MetadataChange::DeclareExchange {
                     vhost,
                     exchange: exchange.name.clone(),
@@ -299,7 +302,7 @@ impl<'a> Import<'a> {
                     durable: exchange.durable,
                     auto_delete: exchange.auto_delete,
                     internal: exchange.internal,
-                    arguments: exchange.arguments.to_table(),
+                    arguments: table_of(&exchange.arguments, what)?,
                 });
             }
         }
@@ -323,7 +326,7 @@ impl<'a> Import<'a> {
                         durable: queue.durable,
                         exclusive: false,
                         auto_delete: queue.auto_delete,
-                        arguments: queue_arguments(&queue.arguments, kind),
+                        arguments: queue_arguments(queue, kind)?,
                         connection: None,
                         user: None,
                         node: NodeId::default(),
@@ -362,12 +365,13 @@ impl<'a> Import<'a> {
                 Destination::Exchange(ExchangeName::new(&binding.destination))
             }
         };
+        let what = format!("the argument table of a binding of exchange '{source}'");
         self.changes.push(MetadataChange::Bind {
             vhost,
             source: binding.source.clone(),
             destination,
             key: binding.routing_key.clone(),
-            arguments: binding.arguments.to_table(),
+            arguments: table_of(&binding.arguments, what)?,
             connection: None,
         });
         Ok(())
@@ -439,12 +443,13 @@ fn policy_form(name: &str, value: &Term) -> PolicyForm {
     }
 }
 
-fn queue_arguments(arguments: &Term, kind: Option<&str>) -> Table {
-    let mut table = arguments.to_table();
+fn queue_arguments(queue: &QueueDefinition, kind: Option<&str>) -> Result<Table> {
+    let what = format!("the argument table of queue '{}'", queue.name);
+    let mut table = table_of(&queue.arguments, what)?;
     if let Some(kind) = kind
         && !table.contains_key(QUEUE_TYPE)
     {
         table.insert(QUEUE_TYPE, kind);
     }
-    table
+    Ok(table)
 }

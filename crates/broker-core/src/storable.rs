@@ -1,0 +1,146 @@
+//! Checks that a value from a client or an operator can be stored and read back unchanged.
+//!
+//! The checks run before a change is proposed, never when it is applied. Logs hold changes that an
+//! earlier release accepted, and every node and every replay must apply those in the same way.
+
+use std::fmt::Display;
+
+use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
+
+use crate::metadata::MetadataChange;
+use crate::policy::PolicyForm;
+use crate::refusal::{Refusal, Result};
+use crate::term::Term;
+
+/// Checks every table and plain value of a change.
+///
+/// # Errors
+/// `NestedTooDeep` and `NumberNotFinite`.
+pub fn check_change(change: &MetadataChange) -> Result<()> {
+    use MetadataChange as C;
+    match change {
+        C::DeclareQueue(wanted) => check_depth(
+            wanted.arguments.depth(),
+            format_args!("the argument table of queue '{}'", wanted.queue),
+        ),
+        C::DeclareExchange {
+            exchange,
+            arguments,
+            ..
+        } => check_depth(
+            arguments.depth(),
+            format_args!("the argument table of exchange '{exchange}'"),
+        ),
+        C::Bind {
+            source, arguments, ..
+        }
+        | C::Unbind {
+            source, arguments, ..
+        } => check_depth(
+            arguments.depth(),
+            format_args!("the argument table of a binding of exchange '{source}'"),
+        ),
+        C::SetParameter { name, value, .. } | C::SetGlobalParameter { name, value } => {
+            check_term(value, format_args!("parameter '{name}'"))
+        }
+        C::SetVhostLimit { name, value, .. } | C::SetUserLimit { name, value, .. } => {
+            check_term(value, format_args!("limit '{name}'"))
+        }
+        C::SetVhostLimits { limits, .. } | C::SetUserLimits { limits, .. } => {
+            check_term(limits, "the map of limits")
+        }
+        C::SetVhostDefaults { definition, .. } => check_term(definition, VHOST_DEFAULTS),
+        C::SetPolicy { policy, .. } => check_policy(policy),
+        C::ReplaceFilePolicies { policies, defaults } => {
+            for file in policies {
+                check_policy(&file.policy)?;
+            }
+            for file in defaults {
+                check_term(&file.definition, VHOST_DEFAULTS)?;
+            }
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+const VHOST_DEFAULTS: &str = "the map of vhost defaults";
+
+/// Checks a number of levels against the nesting limit. `what` names the value in the refusal.
+///
+/// # Errors
+/// `NestedTooDeep`.
+pub fn check_depth(depth: usize, what: impl Display) -> Result<()> {
+    if depth > TABLE_DEPTH_MAX {
+        return Err(too_deep(what));
+    }
+    Ok(())
+}
+
+/// The refusal of a value that exceeds the nesting limit.
+pub fn too_deep(what: impl Display) -> Refusal {
+    Refusal::NestedTooDeep {
+        what: what.to_string().into(),
+    }
+}
+
+/// Converts a map to a field table. `what` names the table in the refusal.
+///
+/// # Errors
+/// `NestedTooDeep`, and `NameTooLong` for a key that a field table cannot hold.
+pub fn table_of(term: &Term, what: impl Display) -> Result<Table> {
+    check_depth(term.depth(), &what)?;
+    if contains(term, has_long_key) {
+        return Err(Refusal::NameTooLong {
+            what: format!("{what}: a field").into(),
+        });
+    }
+    Ok(term.to_table())
+}
+
+fn check_policy(policy: &PolicyForm) -> Result<()> {
+    let fields = [
+        &policy.pattern,
+        &policy.apply_to,
+        &policy.definition,
+        &policy.priority,
+    ];
+    for field in fields.into_iter().flatten() {
+        check_term(field, format_args!("policy '{}'", policy.name))?;
+    }
+    Ok(())
+}
+
+/// Plain values are stored as JSON, which would turn NaN and the infinities into `null`.
+fn check_term(term: &Term, what: impl Display) -> Result<()> {
+    check_depth(term.depth(), &what)?;
+    if contains(term, is_not_finite) {
+        return Err(Refusal::NumberNotFinite {
+            what: what.to_string().into(),
+        });
+    }
+    Ok(())
+}
+
+fn is_not_finite(term: &Term) -> bool {
+    matches!(term, Term::Float(number) if !number.is_finite())
+}
+
+fn has_long_key(term: &Term) -> bool {
+    let Term::Map(entries) = term else {
+        return false;
+    };
+    entries
+        .iter()
+        .any(|(key, _)| key.len() > SHORT_STRING_BYTES_MAX)
+}
+
+/// Whether `test` holds for the value itself or for any value inside it.
+fn contains(term: &Term, test: fn(&Term) -> bool) -> bool {
+    test(term)
+        || match term {
+            Term::List(elements) => elements.iter().any(|element| contains(element, test)),
+            Term::Map(entries) => entries.iter().any(|(_, value)| contains(value, test)),
+            _ => false,
+        }
+}
