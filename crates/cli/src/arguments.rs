@@ -206,7 +206,7 @@ pub(crate) fn json_object(text: &str) -> Result<Map<String, Value>> {
     match serde_json::from_str(text) {
         Ok(Value::Object(object)) => Ok(object),
         Ok(_) => Err(wrong("it must be {\"key\": value, …}".into())),
-        Err(error) => Err(wrong(error.to_string())),
+        Err(error) => Err(wrong(settings::parse_error_text(error))),
     }
 }
 

@@ -134,7 +134,8 @@ impl From<std::io::Error> for Failure {
 
 impl From<serde_json::Error> for Failure {
     fn from(error: serde_json::Error) -> Self {
-        Self::new(DATA, format!("not JSON: {error}"))
+        let why = settings::parse_error_text(error);
+        Self::new(DATA, format!("not JSON: {why}"))
     }
 }
 

@@ -5,6 +5,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use broker_core::storable;
 use broker_core::term::Term;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -48,10 +49,16 @@ impl Body {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        match serde_json::from_slice(bytes) {
-            Ok(Value::Object(fields)) => Ok(Self(fields)),
-            Ok(Value::Null) => Ok(Self::default()),
-            Ok(Value::String(_)) => Err(ApiError::bad_request(
+        let value = crate::json::parse(bytes, "not_json")?;
+        if holds_raw_value_key(&value) {
+            return Err(ApiError::bad_request(format!(
+                "the field name {RAW_VALUE_KEY} is reserved; use another name"
+            )));
+        }
+        match value {
+            Value::Object(fields) => Ok(Self(fields)),
+            Value::Null => Ok(Self::default()),
+            Value::String(_) => Err(ApiError::bad_request(
                 "invalid payload: the request body JSON-decoded to a string. \
                  Is the input doubly-JSON-encoded?",
             )),
@@ -123,12 +130,28 @@ impl Body {
             None => Ok(amqp::Table::default()),
             Some(Value::Array(items)) if items.is_empty() => Ok(amqp::Table::default()),
             Some(object) if holds_null(object) => Err(ApiError::bad_request("null_not_allowed")),
-            Some(object @ Value::Object(_)) => Ok(to_term(object)?.to_table()),
+            Some(object @ Value::Object(_)) => {
+                Ok(storable::table_of(&to_term(object)?, "the argument table")?)
+            }
             Some(other) => Err(ApiError::bad_request(Value::from(vec![
                 "not_object".into(),
                 other.clone(),
             ]))),
         }
+    }
+}
+
+/// When `serde_json` converts a body to a request type, it parses the string under this key as a
+/// further JSON document. That document would not count towards the nesting limit.
+const RAW_VALUE_KEY: &str = "$serde_json::private::RawValue";
+
+fn holds_raw_value_key(value: &Value) -> bool {
+    match value {
+        Value::Array(elements) => elements.iter().any(holds_raw_value_key),
+        Value::Object(fields) => {
+            fields.contains_key(RAW_VALUE_KEY) || fields.values().any(holds_raw_value_key)
+        }
+        _ => false,
     }
 }
 

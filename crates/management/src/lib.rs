@@ -10,6 +10,7 @@ mod body;
 mod bounded_listener;
 mod error;
 mod internal_client;
+mod json;
 mod list;
 mod methods;
 mod neighbours;

@@ -14,6 +14,7 @@ mod keys;
 mod layer;
 mod load;
 mod overlay;
+mod parse_error;
 mod policy_files;
 mod rabbitmq_conf;
 mod scalar;
@@ -29,6 +30,7 @@ pub use load::{
     read_structured,
 };
 pub use overlay::{Changed, differing_keys};
+pub use parse_error::parse_error_text;
 pub use policy_files::{PolicyFiles, load_policies};
 pub use rabbitmq_conf::{ConfLine, Understood};
 pub use scalar::{

@@ -12,6 +12,7 @@ use broker_core::policy::{
     Policy, PolicyForm, PolicyKeyUnit, PolicyOrigin, PolicyScope, policy_key_names, policy_key_unit,
 };
 use broker_core::refusal::{PolicyFault, Refusal};
+use broker_core::storable;
 use broker_core::term::Term;
 use serde_yaml::Value;
 
@@ -328,7 +329,11 @@ impl Reader<'_> {
                 }
             }
         }
-        Term::Map(definition)
+        let definition = Term::Map(definition);
+        if let Err(refusal) = storable::check_depth(definition.depth(), "the definition") {
+            self.refused_definition(path, scope, &refusal);
+        }
+        definition
     }
 
     fn text(&mut self, path: &KeyPath, value: &Value) -> Option<String> {

@@ -14,6 +14,7 @@ use serde_yaml::Value;
 
 use crate::error::{Place, Problem};
 use crate::key_path::{KeyPath, Step};
+use crate::parse_error::parse_error_text;
 
 /// A text that is no tree.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ fn text_fault(text: &str, error: &serde_yaml::Error) -> TextFault {
         line: at.line(),
         column: at.column(),
     });
-    let whole = error.to_string();
+    let whole = parse_error_text(error);
     // The parser repeats the place, and names the section of a duplicate, in its message.
     let why = whole.split(" at line ").next().unwrap_or(&whole);
     if let Some(at) = why.find(DUPLICATE) {

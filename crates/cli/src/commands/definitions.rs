@@ -115,8 +115,8 @@ fn read(file: &str) -> Result<Value> {
     // JSON is YAML, too; its own parser is quicker and speaks of JSON when it fails.
     let is_json = text.trim_start().starts_with('{');
     let parsed: Result<Value, String> = match is_json {
-        true => serde_json::from_str(&text).map_err(|error| error.to_string()),
-        false => serde_yaml::from_str(&text).map_err(|error| error.to_string()),
+        true => serde_json::from_str(&text).map_err(settings::parse_error_text),
+        false => serde_yaml::from_str(&text).map_err(settings::parse_error_text),
     };
     match parsed {
         Ok(definitions) if definitions.is_object() => Ok(definitions),

@@ -164,8 +164,7 @@ fn parse(body: &[u8]) -> Result<Definitions> {
         return Err(ApiError::bad_request("failed_to_parse_json"));
     }
     // Of a section that comes twice the last one counts.
-    let json: serde_json::Value =
-        serde_json::from_slice(json).map_err(|_| ApiError::bad_request("failed_to_parse_json"))?;
+    let json = crate::json::parse(json, "failed_to_parse_json")?;
     let mut definitions: Definitions =
         serde_json::from_value(json).map_err(|error| ApiError::bad_request(error.to_string()))?;
     definitions.hash_passwords(HashedPassword::stored);

@@ -12,6 +12,7 @@ use broker::observe::{ChannelView, ConnectionView, QueueFlow};
 use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::Origin;
+use broker_core::storable;
 use management_api::{
     Consumer, ConsumerLoad, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
     RouteAnswer, RouteQuestion, RoutedTo,
@@ -264,7 +265,7 @@ async fn route(
     caller.enter(&api.broker().metadata(), &vhost)?;
     let question: RouteQuestion = serde_json::from_value(body.0.into())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let headers = to_term(&question.headers.into())?.to_table();
+    let headers = storable::table_of(&to_term(&question.headers.into())?, "the header table")?;
     let exchange = exchange_name(&exchange);
     let key = question.routing_key.as_bytes();
     let reached = api

@@ -1,6 +1,7 @@
 //! Message properties between JSON and the wire, by AMQP's names.
 
 use amqp::{Properties, PropertiesBuilder, Table};
+use broker_core::storable;
 use broker_core::term::Term;
 use serde_json::{Map, Value, json};
 
@@ -68,7 +69,7 @@ fn headers(value: &Value) -> Result<Table> {
         return Err(ApiError::bad_request("null_not_allowed"));
     }
     match to_term(value)? {
-        headers @ Term::Map(_) => Ok(headers.to_table()),
+        headers @ Term::Map(_) => Ok(storable::table_of(&headers, "the header table")?),
         Term::List(elements) if elements.is_empty() => Ok(Table::default()),
         _ => Err(ApiError::bad_request(json!([
             "not_object",

@@ -1,0 +1,102 @@
+//! Parses the JSON of requests within the nesting limit.
+
+use std::fmt;
+
+use broker_core::storable;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+
+use crate::error::{ApiError, Result};
+
+/// The deepest request: a value at the nesting limit, and the levels that a request puts around it.
+/// The values themselves are checked against the exact limit later.
+const DOCUMENT_DEPTH_MAX: usize = amqp::TABLE_DEPTH_MAX + 8;
+
+/// Parses a request body. `not_json` is the reason that a syntax error is refused with.
+pub(crate) fn parse(bytes: &[u8], not_json: &str) -> Result<Value> {
+    let mut parser = serde_json::Deserializer::from_slice(bytes);
+    let limited = Limited {
+        levels: DOCUMENT_DEPTH_MAX,
+    };
+    let parsed = limited.deserialize(&mut parser);
+    match parsed.and_then(|value| parser.end().map(|()| value)) {
+        Ok(value) => Ok(value),
+        // `Limited` accepts every type, so its limit is the only cause of a data error.
+        Err(error) if error.is_data() => Err(storable::too_deep("the request body").into()),
+        Err(_) => Err(ApiError::bad_request(not_json)),
+    }
+}
+
+/// Reads a value with at most this many levels of objects and arrays.
+#[derive(Clone, Copy)]
+struct Limited {
+    levels: usize,
+}
+
+impl Limited {
+    /// The reader for the values inside an object or an array.
+    fn inner<E: Error>(self) -> Result<Self, E> {
+        match self.levels.checked_sub(1) {
+            Some(levels) => Ok(Self { levels }),
+            None => Err(E::custom("nested too deep")),
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Limited {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<Value, D::Error> {
+        source.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Limited {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, flag: bool) -> Result<Value, E> {
+        Ok(Value::from(flag))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(Value::from(number))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(Value::from(number))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(Value::from(number))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(Value::from(text))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut source: A) -> Result<Value, A::Error> {
+        let inner = self.inner::<A::Error>()?;
+        let mut elements = Vec::new();
+        while let Some(element) = source.next_element_seed(inner)? {
+            elements.push(element);
+        }
+        Ok(Value::Array(elements))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut source: A) -> Result<Value, A::Error> {
+        let inner = self.inner::<A::Error>()?;
+        let mut fields = Map::new();
+        while let Some(key) = source.next_key::<String>()? {
+            fields.insert(key, source.next_value_seed(inner)?);
+        }
+        Ok(Value::Object(fields))
+    }
+}
