@@ -7,14 +7,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{Checked, Disk, Found, Options, Storage, StorageError, StoreId, check_on};
+use storage::{
+    Checked, Disk, FileId, Found, LossKind, Options, Repair, Storage, StorageError, StoreId,
+    accept_loss_on, check_on,
+};
 use support::disk::SimulatedDisk;
+use support::running::Running;
 use support::shelf::{Command, STREAM, Shelf, encode};
 use support::wait_until;
 
 const DIR: &str = "/data";
 const SEGMENT: &str = "/data/segments/0000000000000001-00000001.segment";
 const JOURNAL: &str = "/data/journal/0000000000000002.journal";
+const CHECKPOINTS: &str = "/data/checkpoints";
+const MANIFESTS: [&str; 2] = ["/data/manifest.1", "/data/manifest.2"];
 
 /// Twenty items in a segment, and three records in the journal.
 fn disk() -> SimulatedDisk {
@@ -119,4 +125,129 @@ fn without_the_saved_states_everything_else_is_shown_and_they_are_missed() {
 fn a_directory_without_data_is_no_data_directory() {
     let error = check_on(&SimulatedDisk::default(), Path::new(DIR), |_| {}).unwrap_err();
     assert!(matches!(error, StorageError::Io { .. }), "{error}");
+}
+
+/// Asserts that the start and the check both report this loss, and that neither changes a file.
+#[track_caller]
+fn assert_lost(disk: &SimulatedDisk, path: &str, kind: LossKind) {
+    let before = disk.files();
+    let opened = Storage::open_on(Arc::new(disk.clone()), Path::new(DIR), Options::default());
+    let Err(StorageError::Lost(losses)) = opened else {
+        panic!("the loss of {path} is not reported");
+    };
+    assert!(disk.files() == before, "a refused start writes nothing");
+    let found: Vec<_> = losses
+        .iter()
+        .map(|loss| (loss.path.to_str().unwrap(), loss.kind))
+        .collect();
+    assert_eq!(found, [(path, kind)]);
+    assert_eq!(checked(disk).0.losses, losses);
+}
+
+/// Starts and stops the storage; returns the ids of the items that it has.
+fn ids_after_start(disk: &SimulatedDisk) -> Vec<u64> {
+    let running = Running::start_with(Options::default(), disk.clone());
+    running.storage.shutdown().unwrap();
+    let contents = running.shelf.readable_contents().unwrap();
+    contents.keys().map(|(_, id)| *id).collect()
+}
+
+fn accept(disk: &SimulatedDisk, repair: &Repair) -> Vec<std::path::PathBuf> {
+    accept_loss_on(Arc::new(disk.clone()), Path::new(DIR), repair).unwrap()
+}
+
+#[test]
+fn a_deleted_file_is_reported_until_its_loss_is_accepted() {
+    for (path, left) in [(SEGMENT, 102..=104), (JOURNAL, 1..=20)] {
+        let disk = disk();
+        disk.remove(Path::new(path)).unwrap();
+        assert_lost(&disk, path, LossKind::Missing);
+        accept(&disk, &Repair::default());
+        assert_eq!(ids_after_start(&disk), Vec::from_iter(left));
+    }
+}
+
+#[test]
+fn a_truncated_segment_is_reported_and_keeps_its_whole_items_when_the_loss_is_accepted() {
+    let disk = disk();
+    disk.damage(SEGMENT, |bytes| bytes.truncate(32 + 5 * 136 + 50));
+    let kind = LossKind::Truncated {
+        bytes: 32 + 5 * 136 + 50,
+        expected_bytes: 32 + 20 * 136,
+    };
+    assert_lost(&disk, SEGMENT, kind);
+    accept(&disk, &Repair::default());
+    assert_eq!(ids_after_start(&disk), [1, 2, 3, 4, 5, 102, 103, 104]);
+}
+
+#[test]
+fn a_journal_file_without_its_last_records_is_reported_whatever_its_length() {
+    let disk = disk();
+    // One record of 168 bytes is left, as in a copy that was made after the first one.
+    disk.damage(JOURNAL, |bytes| bytes[40 + 168..].fill(0));
+    assert_lost(&disk, JOURNAL, LossKind::Outdated);
+    accept(&disk, &Repair::default());
+    assert_eq!(
+        ids_after_start(&disk),
+        Vec::from_iter((1..=20).chain([102]))
+    );
+}
+
+#[test]
+fn a_checkpoint_file_without_its_last_set_is_reported() {
+    let disk = disk();
+    disk.damage(CHECKPOINTS, |bytes| bytes.truncate(48));
+    assert_lost(&disk, CHECKPOINTS, LossKind::Outdated);
+}
+
+#[test]
+fn one_copy_of_the_manifest_is_enough_and_the_loss_of_both_is_reported() {
+    let disk = disk();
+    for path in MANIFESTS {
+        disk.remove(Path::new(path)).unwrap();
+        assert_eq!(ids_after_start(&disk).len(), 23);
+        assert_eq!(disk.content(MANIFESTS[0]), disk.content(MANIFESTS[1]));
+    }
+    for path in MANIFESTS {
+        disk.remove(Path::new(path)).unwrap();
+    }
+    assert_lost(&disk, MANIFESTS[0], LossKind::Missing);
+    accept(&disk, &Repair::default());
+    assert_eq!(ids_after_start(&disk).len(), 23);
+}
+
+#[test]
+fn what_a_repair_gives_up_is_renamed_and_not_deleted() {
+    let disk = disk();
+    let contents = [JOURNAL, SEGMENT].map(|path| disk.content(path));
+    let repair = Repair {
+        last_journal_file: Some(FileId(1)),
+        stores: vec![StoreId(1)],
+        last_indexes: vec![(STREAM, 77)],
+    };
+    let set_aside = accept(&disk, &repair);
+    let kept: Vec<_> = set_aside
+        .iter()
+        .map(|path| disk.content(path.to_str().unwrap()))
+        .collect();
+    assert!(kept == contents);
+    let running = Running::start_with(Options::default(), disk);
+    assert_eq!((running.shelf.contents().len(), running.index), (0, 77));
+    running.storage.shutdown().unwrap();
+}
+
+#[test]
+fn a_file_that_is_lost_after_a_kill_is_reported() {
+    let mut running = Running::start_with(Options::default(), SimulatedDisk::default());
+    let (store, body) = (StoreId(1), Bytes::from_static(b"x"));
+    running.append(&[Command::Put { store, id: 1, body }]);
+    wait_until("the manifest lists the journal file", || {
+        let mut files = running.disk.files();
+        files.retain(|(path, _)| !path.starts_with("/data/journal"));
+        !checked(&SimulatedDisk::with_files(files))
+            .0
+            .losses
+            .is_empty()
+    });
+    running.storage.shutdown().unwrap();
 }

@@ -7,8 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{Options, Storage, StoreId};
+use storage::{Options, Storage, StoreId, check_on};
 use support::disk::{SimulatedDisk, Unsynced};
+use support::history::History;
+use support::running::{DIR, Running};
 use support::shelf::{Command, STREAM, Shelf, encode, model};
 use support::{Dice, wait_until};
 
@@ -75,4 +77,35 @@ fn what_a_killed_process_left_unsynced_is_made_durable_before_anything_counts_on
     let (shelf, _, durable) = Shelf::recover(storage.segments(), recovery, None).unwrap();
     assert_eq!(durable, 3);
     assert_eq!(shelf.contents(), model(&log, 3));
+}
+
+#[test]
+fn no_crash_is_taken_for_the_loss_of_a_file() {
+    let mut dice = Dice::new(3);
+    let mut history = History::new(2);
+    let mut running = Running::start_with(options(), SimulatedDisk::default());
+    for _ in 0..60 {
+        running.append(&history.next_batch(&mut dice));
+    }
+    running.flush();
+    let contents = running.shelf.contents();
+    let settles = contents.keys().map(|(store, id)| Command::Settle {
+        store: StoreId(*store),
+        id: *id,
+    });
+    running.append(&Vec::from_iter(settles));
+    running.flush();
+    wait_until("all segments are removed", || {
+        running.disk.total_bytes("segment") == 0
+    });
+    running.storage.shutdown().unwrap();
+    for step in 0..=running.disk.steps() {
+        for unsynced in [Unsynced::Kept, Unsynced::Lost, Unsynced::Torn] {
+            let disk = running.disk.after_crash(step, unsynced, &mut dice);
+            let opened = Storage::open_on(Arc::new(disk.clone()), Path::new(DIR), options());
+            drop(opened.unwrap_or_else(|error| panic!("step {step}, {unsynced:?}: {error}")));
+            let losses = check_on(&disk, Path::new(DIR), |_| {}).unwrap().losses;
+            assert!(losses.is_empty(), "step {step}, {unsynced:?}: {losses:?}");
+        }
+    }
 }

@@ -21,7 +21,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use storage::{Journal, Options, Recovery, Storage, StorageError, StoreId};
+use storage::{
+    Journal, Options, Recovery, Repair, Storage, StorageError, StoreId, accept_loss_on, check_on,
+};
 use support::disk::{SimulatedDisk, Unsynced};
 use support::history::History;
 use support::shelf::{Command, STREAM, Shelf, encode, model};
@@ -53,9 +55,11 @@ enum Fault {
     FailedRead,
     /// A bit is turned over while nobody looks.
     FlippedBit,
+    /// A file is deleted, truncated, or replaced by an older copy while the storage is stopped.
+    LostFile,
 }
 
-const FAULTS: [Fault; 8] = [
+const FAULTS: [Fault; 9] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::TornSectors,
@@ -64,6 +68,7 @@ const FAULTS: [Fault; 8] = [
     Fault::Full,
     Fault::FailedRead,
     Fault::FlippedBit,
+    Fault::LostFile,
 ];
 
 /// Small enough that files fill, seal, recycle, are compacted and rewritten all the time.
@@ -227,6 +232,12 @@ impl Seed {
                 .after_crash(self.disk.steps(), Unsynced::Kept, dice);
             return self.flip_a_bit();
         }
+        if self.fault == Fault::LostFile {
+            self.disk = self
+                .disk
+                .after_crash(self.disk.steps(), Unsynced::Kept, dice);
+            return (0..3).for_each(|_| self.lose_a_file());
+        }
         let steps = self.disk.steps();
         let cut = match dice.below(6) {
             _ if !stopped_in_order => steps,
@@ -236,7 +247,7 @@ impl Seed {
             _ => steps_before + dice.below((steps - steps_before) as u64 + 1) as usize,
         };
         let unsynced = match self.fault {
-            Fault::Kill | Fault::FlippedBit => Unsynced::Kept,
+            Fault::Kill | Fault::FlippedBit | Fault::LostFile => Unsynced::Kept,
             Fault::PowerCut => Unsynced::Lost,
             Fault::TornSectors => Unsynced::Torn,
             Fault::TornBytes => Unsynced::TornAtByte,
@@ -295,6 +306,51 @@ impl Seed {
             }
         }
         self.disk.flip_back(&path, bit);
+    }
+
+    /// After a clean stop, either the file was not needed and everything is there, or both the
+    /// start and the check fail. Once the loss is accepted, the directory opens.
+    fn lose_a_file(&mut self) {
+        let dice = &mut self.dice;
+        let mut files = self.disk.files();
+        let (path, mut content) = files.swap_remove(dice.below(files.len() as u64) as usize);
+        let harm = match dice.below(3) {
+            0 => "deleted",
+            1 => {
+                content.truncate(dice.below(content.len() as u64 + 1) as usize);
+                files.push((path.clone(), content));
+                "truncated"
+            }
+            _ => {
+                let step = dice.below(self.disk.steps() as u64 + 1) as usize;
+                let earlier = self.disk.after_crash(step, Unsynced::Kept, dice).files();
+                files.extend(earlier.into_iter().filter(|(name, _)| *name == path));
+                "replaced by an older copy"
+            }
+        };
+        let name = path.display().to_string();
+        let disk = SimulatedDisk::with_files(files);
+        let checked = check_on(&disk, Path::new(DIR), |_| {}).unwrap();
+        match recover(&disk).map(|(_, shelf, ..)| shelf.contents()) {
+            Ok(contents) => {
+                let expected = model(&self.history.log, self.history.log.len() as u64);
+                assert_eq!(contents, expected, "{name} was {harm} unnoticed");
+                assert!(checked.losses.is_empty(), "{:?}", checked.losses);
+            }
+            Err(error) => {
+                assert!(error.to_string().contains(&name), "{name} {harm}: {error}");
+                assert!(
+                    !checked.losses.is_empty() || !checked.damage.is_empty(),
+                    "the check passes although {name} was {harm}"
+                );
+                if matches!(error, StorageError::Lost(_)) {
+                    accept_loss_on(Arc::new(disk.clone()), Path::new(DIR), &Repair::default())
+                        .unwrap();
+                    let (_storage, shelf, ..) = recover(&disk).unwrap();
+                    shelf.readable_contents().unwrap();
+                }
+            }
+        }
     }
 }
 

@@ -11,14 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{Options, Storage, StoreId};
-use support::disk::SimulatedDisk;
+use storage::{Options, Storage, StorageError, StoreId};
+use support::disk::{SimulatedDisk, Unsynced};
+use support::running::Running;
 use support::shelf::{Command, STREAM, Shelf, encode, model};
-use support::wait_until;
+use support::{Dice, wait_until};
 
-const FIXTURE: &str = "v2";
-/// Before journal files became segments.
-const OLDER: [&str; 1] = ["v1"];
+const FIXTURE: &str = "v3";
+/// Before journal files became segments, and before there was a manifest.
+const OLDER: [&str; 2] = ["v1", "v2"];
 const ROOT: &str = "/data";
 
 fn options() -> Options {
@@ -123,7 +124,16 @@ fn the_same_work_writes_the_same_bytes() {
     };
     assert_eq!(names(&disk.files()), names(&fixture));
     for ((path, written), (_, kept)) in disk.files().iter().zip(&fixture) {
-        assert!(written == kept, "{} differs", path.display());
+        let is_same = without_generation(path, written) == without_generation(path, kept);
+        assert!(is_same, "{} differs", path.display());
+    }
+}
+
+/// How often the manifest was saved depends on timing, and so does its checksum.
+fn without_generation(path: &Path, content: &[u8]) -> Vec<u8> {
+    match path.file_stem().is_some_and(|stem| stem == "manifest") {
+        true => [&content[..16], &content[24..content.len() - 4]].concat(),
+        false => content.to_vec(),
     }
 }
 
@@ -142,7 +152,50 @@ fn every_fixture_can_be_read() {
         // Seven of the first store, and the one of the second that was not settled later.
         assert_eq!(shelf.in_segments(), 8, "{fixture}");
         assert_eq!(replayed.records(), 2, "{fixture}");
-        // Releases that know only version 1 do not take the directory any more.
-        assert_eq!(disk.content("/data/checkpoints")[8], 2, "{fixture}");
+        // Releases that know only versions 1 and 2 do not take the directory any more.
+        assert_eq!(disk.content("/data/checkpoints")[8], 3, "{fixture}");
+    }
+}
+
+/// Starts and stops the storage, and asserts that everything is there.
+fn run_whole(disk: &SimulatedDisk) {
+    let (flushed, later) = log();
+    let running = Running::start_with(options(), disk.clone());
+    running.storage.shutdown().unwrap();
+    assert_eq!(
+        running.shelf.contents(),
+        model(&[flushed, later].concat(), 4)
+    );
+}
+
+#[test]
+fn an_older_directory_is_protected_after_its_first_start() {
+    for fixture in OLDER {
+        let disk = SimulatedDisk::with_files(files_of(fixture));
+        run_whole(&disk);
+        let mut without_segments = disk.files();
+        without_segments.retain(|(path, _)| !path.starts_with("/data/segments"));
+        let mut with_old_checkpoints = disk.files();
+        with_old_checkpoints.retain(|(path, _)| !path.ends_with("checkpoints"));
+        let old = files_of(fixture).into_iter();
+        with_old_checkpoints.extend(old.filter(|(path, _)| path.ends_with("checkpoints")));
+        for files in [without_segments, with_old_checkpoints] {
+            let disk = Arc::new(SimulatedDisk::with_files(files));
+            let opened = Storage::open_on(disk, Path::new(ROOT), options());
+            assert!(matches!(opened, Err(StorageError::Lost(_))), "{fixture}");
+        }
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_of_the_first_start_leaves_an_older_directory_whole() {
+    let disk = SimulatedDisk::with_files(files_of("v2"));
+    let first = disk.steps();
+    run_whole(&disk);
+    let mut dice = Dice::new(9);
+    for step in first..=disk.steps() {
+        for unsynced in [Unsynced::Kept, Unsynced::Lost, Unsynced::Torn] {
+            run_whole(&disk.after_crash(step, unsynced, &mut dice));
+        }
     }
 }

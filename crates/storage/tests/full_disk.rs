@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use storage::{Options, Storage, StoreId};
 use support::disk::SimulatedDisk;
+use support::running::Running;
 use support::shelf::{Command, STREAM, Shelf, encode, model};
 use support::wait_until;
 
@@ -119,4 +120,19 @@ fn without_room_to_spare_no_journal_file_is_kept_for_recycling() {
     cycle(3);
     assert!(journal.status().free_bytes > 0);
     storage.shutdown().unwrap();
+}
+
+#[test]
+fn dead_segments_are_removed_while_the_disk_is_full() {
+    let mut running = Running::start_with(options(), SimulatedDisk::default());
+    running.append(&put(3));
+    running.flush();
+    assert!(running.disk.total_bytes("segment") > 0);
+    running.disk.set_full(true);
+    running.storage.drop_store(StoreId(0));
+    wait_until("the segment is removed", || {
+        running.disk.total_bytes("segment") == 0
+    });
+    running.disk.set_full(false);
+    running.storage.shutdown().unwrap();
 }

@@ -3,7 +3,7 @@
 use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
 use broker_core::QueueName;
 
-use crate::client::{Client, Left, open, quorum};
+use crate::client::{Client, Left, open, open_with, quorum};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
@@ -242,4 +242,80 @@ async fn two_hundred_thousand_requeues_do_not_grow_the_disk() {
     bodies.sort_unstable_by_key(|body| body.parse::<usize>().unwrap());
     let wanted: Vec<String> = (0..MESSAGES).map(|n| n.to_string()).collect();
     assert_eq!(bodies, wanted);
+}
+
+/// Publishes 5,000 messages to a new quorum queue and stops the broker.
+async fn fill(options: BrokerOptions, queue: &str) {
+    let broker = open_with(options).await;
+    let mut client = Client::connect(&broker);
+    client.declare(queue, true, &quorum()).await;
+    client.channel.confirm_select().unwrap();
+    for number in 0..5_000_u64 {
+        client.publish("", queue, &format!("{number:0>100}"));
+        if number % 100 == 99 {
+            client.channel.end_turn();
+            client.confirmed(number + 1).await;
+        }
+    }
+    client.session.close().await;
+    broker.shutdown().await.unwrap();
+}
+
+/// The files of a directory that have this extension, in order.
+fn files_in(dir: &std::path::Path, extension: &str) -> Vec<std::path::PathBuf> {
+    let entries = std::fs::read_dir(dir).unwrap();
+    let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    files.retain(|path| path.extension().is_some_and(|found| found == extension));
+    files.sort();
+    files
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_segment_is_named_with_its_queue_until_the_loss_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    fill(small_files(dir.path()), "q").await;
+    let lost = files_in(&dir.path().join("segments"), "segment").remove(0);
+    std::fs::remove_file(&lost).unwrap();
+
+    let words = format!(
+        "{} is missing (affected: queue 'q' in vhost '/')",
+        lost.display()
+    );
+    let refused = Broker::open(small_files(dir.path())).await.err().unwrap();
+    assert!(refused.to_string().contains(&words), "{refused}");
+    let report = broker::check_data(dir.path(), None).unwrap();
+    assert!(!report.is_intact());
+    assert_eq!(report.problems, [words]);
+
+    let accepted = broker::accept_loss(dir.path()).unwrap();
+    assert_eq!(accepted.lost, report.problems);
+    assert!(broker::check_data(dir.path(), None).unwrap().is_intact());
+    let broker = Broker::open(small_files(dir.path())).await.unwrap();
+    let left = Client::connect(&broker).drain("q").await;
+    assert_eq!(left.len() as u64, report.queues[0].messages);
+    assert!(left.len() < 5_000);
+}
+
+/// Queues are numbered in the order of their declarations, so without the first one the second
+/// would get its number, and its messages.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn journal_files_that_depend_on_lost_declarations_are_set_aside() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = BrokerOptions::new(dir.path());
+    options.storage.journal_bytes_kept = 1 << 30;
+    options.storage.journal_bytes_max = 1 << 30;
+    // Each start begins a journal file, and none is flushed.
+    for queue in ["kept", "lost", "later"] {
+        fill(options.clone(), queue).await;
+    }
+    let files = files_in(&dir.path().join("journal"), "journal");
+    assert_eq!(files.len(), 3);
+    std::fs::remove_file(&files[1]).unwrap();
+    let refused = Broker::open(options.clone()).await.err().unwrap();
+    assert!(matches!(refused, OpenError::Lost { .. }), "{refused}");
+
+    assert_eq!(broker::accept_loss(dir.path()).unwrap().set_aside.len(), 1);
+    let broker = Broker::open(options).await.unwrap();
+    assert_eq!(broker.metadata().queues().count(), 1);
+    assert_eq!(Client::connect(&broker).drain("kept").await.len(), 5_000);
 }
