@@ -3,8 +3,8 @@
 //!
 //! Knows the order that makes this safe; not what items or checkpoints are. The order, for each file:
 //! live items durable in segments → their owner told → state of every touched store durable → file
-//! released. Killed between any two, a restart finds the file still there and does it all again; an item
-//! that is then in a segment and in the journal is the same item.
+//! out of the manifest → file released. Killed between any two, a restart finds the file still there and
+//! does it all again; an item that is then in a segment and in the journal is the same item.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -21,6 +21,7 @@ use crate::disk::Disk;
 use crate::error::{During, Result, guarded};
 use crate::journal::Door;
 use crate::journal::pool::{Pool, SealedFile};
+use crate::manifest::Manifest;
 use crate::moving::Moving;
 use crate::owner::Owner;
 use crate::page_out::PageOut;
@@ -43,6 +44,7 @@ pub(crate) struct Background {
     pub(crate) paged: Arc<SegmentStore>,
     pub(crate) page_out: Arc<PageOut>,
     pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) manifest: Arc<Manifest>,
     pub(crate) door: Arc<dyn Door>,
     pub(crate) owner: Arc<dyn Owner>,
     pub(crate) bell: Arc<Bell>,
@@ -71,8 +73,10 @@ impl Background {
             // counts on it already.
             self.disk.sync_tree(&self.dir).during("sync", &self.dir)?;
         }
+        self.manifest.save()?;
         let mut kept = None;
         while !self.stopping() {
+            self.manifest.save_if_due()?;
             self.remove_dead()?;
             // Memory first: somebody waits for it. Then what is dead, before the next file adds to the
             // disk: when this falls behind, the journal runs out of files and publishers are held.
@@ -81,10 +85,12 @@ impl Background {
             } else if self.compact()? {
             } else if let Some(file) = self.due(&mut kept) {
                 self.flush(&file)?;
-            } else if self.condemned.borrow().is_empty() {
-                self.bell.wait();
-            } else {
+            } else if !self.condemned.borrow().is_empty() {
                 self.bell.wait_at_most(CONDEMNED_POLL);
+            } else if let Some(time) = self.manifest.due_in() {
+                self.bell.wait_at_most(time);
+            } else {
+                self.bell.wait();
             }
         }
         Ok(())
@@ -122,6 +128,7 @@ impl Background {
                 tracing::warn!(file = %file.id, "the journal goes beyond its cap, and publishers are held: its oldest file waits for other nodes");
                 self.owner.overdrawn(true);
             }
+            self.manifest.save_if_due()?;
             self.remove_dead()?;
             match self.page_out.take() {
                 Some((store, keep_bytes)) => self.page_out(store, keep_bytes)?,
@@ -140,6 +147,8 @@ impl Background {
         let adopted = adopt(file, &path, &touched, &self.segments, &*self.owner)?;
         let copied = self.move_live_items(file.id, &touched)?;
         self.checkpoint(file.id, &touched)?;
+        self.manifest.forget_journal(file.id);
+        self.manifest.save()?;
         self.pool.release_oldest()?;
         tracing::debug!(file = %file.id, stores = touched.len(), adopted, copied, "journal file flushed");
         self.owner.released(file.id);
@@ -226,7 +235,9 @@ impl Background {
         let is_urgent = || self.stopping() || self.pool.lacks_room() || self.page_out.is_asked();
         let mut condemned = self.condemned.borrow_mut();
         condemned.add(self.segments.condemn_dead(), &*self.owner);
-        for key in condemned.take_due() {
+        let due = condemned.take_due();
+        self.segments.unlist(&due)?;
+        for key in due {
             self.segments.remove(key, Some(&self.pool), &is_urgent)?;
         }
         let mut paged = self.paged.condemn_dead().into_iter();

@@ -3,6 +3,7 @@
 //! Knows files, records, items and states; not what they mean. A start stops at the first damaged byte;
 //! this goes on behind it, so that what is left can be saved.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -12,9 +13,12 @@ use crate::checkpoint::{self, Checkpoint};
 use crate::disk::{Disk, RealDisk, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::journal;
+use crate::loss::Loss;
+use crate::manifest;
 use crate::place::{FileId, StoreId, StreamId};
 use crate::segment;
 use crate::storage::{JOURNAL, SEGMENTS, lock};
+use crate::verify::find_losses;
 
 /// Something that can be read.
 #[derive(Debug)]
@@ -74,6 +78,12 @@ pub struct Checked {
     /// What is damaged. A torn end of the newest journal file, or of a store's newest segment, is not:
     /// it was never reported to anybody.
     pub damage: Vec<Damage>,
+    /// Files that were deleted, truncated or replaced by older copies.
+    pub losses: Vec<Loss>,
+    /// Whether the directory has a manifest. Without one, a lost file cannot be detected.
+    pub has_manifest: bool,
+    /// The stores that have a segment.
+    pub segment_stores: BTreeSet<StoreId>,
 }
 
 /// What one file holds, for the walks of the other modules.
@@ -111,12 +121,40 @@ pub fn check(dir: &Path, show: impl FnMut(Found)) -> Result<Checked> {
 }
 
 /// The same on a disk of the caller's choice.
-pub fn check_on(disk: &dyn Disk, dir: &Path, mut show: impl FnMut(Found)) -> Result<Checked> {
+pub fn check_on(disk: &dyn Disk, dir: &Path, show: impl FnMut(Found)) -> Result<Checked> {
+    check_parts(disk, dir, true, None, show)
+}
+
+/// As [`check`], but reads no items, so that it is quick however large the segments are. Journal
+/// files after `last_journal_file` are skipped.
+///
+/// # Errors
+/// As for [`check`].
+pub fn check_without_items(
+    dir: &Path,
+    last_journal_file: Option<FileId>,
+    show: impl FnMut(Found),
+) -> Result<Checked> {
+    check_parts(&RealDisk, dir, false, last_journal_file, show)
+}
+
+fn check_parts(
+    disk: &dyn Disk,
+    dir: &Path,
+    with_items: bool,
+    last_journal_file: Option<FileId>,
+    mut show: impl FnMut(Found),
+) -> Result<Checked> {
     let (journal_dir, segments_dir) = (dir.join(JOURNAL), dir.join(SEGMENTS));
     // Before the lock: no file is made where there is no data directory.
     let states = dir.join(checkpoint::NAME);
     let opened = disk.open(&states).during("open", &states);
-    if opened.is_err() && disk.list(&journal_dir).is_ok_and(|names| names.is_empty()) {
+    let is_manifest = |name: &&str| disk.open(&dir.join(name)).is_ok();
+    let expects_files = manifest::NAMES.iter().any(is_manifest);
+    if opened.is_err()
+        && !expects_files
+        && disk.list(&journal_dir).is_ok_and(|names| names.is_empty())
+    {
         opened?;
     }
     let _lock = match lock(disk, dir) {
@@ -126,10 +164,36 @@ pub fn check_on(disk: &dyn Disk, dir: &Path, mut show: impl FnMut(Found)) -> Res
         }
         locked => Some(locked?),
     };
-    let mut checked = Checked::default();
+    // The manifest names the files that were in a directory which is gone.
+    let list = |dir: &Path| match disk.list(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound && expects_files => Ok(Vec::new()),
+        listed => listed.during("list", dir),
+    };
+    let segment_names = list(&segments_dir)?;
+    let keys = segment_names
+        .iter()
+        .filter_map(|name| segment::parse_name(name));
+    let mut keys: Vec<segment::Key> = keys.collect();
+    keys.sort_unstable();
+    let mut files: Vec<FileId> = list(&journal_dir)?
+        .iter()
+        .filter_map(|name| journal::pool::parse_name(name))
+        .filter(|(id, used)| *used && last_journal_file.is_none_or(|last| *id <= last))
+        .map(|(id, _)| id)
+        .collect();
+    files.sort_unstable();
+    let stored = manifest::read(disk, dir)?;
+    let mut checked = Checked {
+        losses: find_losses(disk, dir, stored.as_ref().map(|stored| &stored.listing))?,
+        has_manifest: stored.is_some(),
+        segment_stores: keys.iter().map(|key| key.0).collect(),
+        ..Checked::default()
+    };
     check_states(disk, dir, &mut checked, &mut show)?;
-    check_segments(disk, &segments_dir, &mut checked, &mut show)?;
-    check_journal(disk, &journal_dir, &mut checked, &mut show)?;
+    if with_items {
+        check_segments(disk, &segments_dir, &keys, &mut checked, &mut show)?;
+    }
+    check_journal(disk, &journal_dir, &files, &mut checked, &mut show)?;
     Ok(checked)
 }
 
@@ -176,16 +240,11 @@ fn check_states(
 fn check_journal(
     disk: &dyn Disk,
     dir: &Path,
+    files: &[FileId],
     checked: &mut Checked,
     show: &mut impl FnMut(Found),
 ) -> Result<()> {
-    let names = disk.list(dir).during("list", dir)?;
-    let names = names
-        .iter()
-        .filter_map(|name| journal::pool::parse_name(name));
-    let mut files: Vec<FileId> = names.filter(|(_, used)| *used).map(|(id, _)| id).collect();
-    files.sort_unstable();
-    for id in &files {
+    for id in files {
         let path = journal::pool::used_path(dir, *id);
         let bytes = read_whole(disk, &path)?;
         checked.journal_files += 1;
@@ -211,15 +270,10 @@ fn check_journal(
 fn check_segments(
     disk: &dyn Disk,
     dir: &Path,
+    keys: &[segment::Key],
     checked: &mut Checked,
     show: &mut impl FnMut(Found),
 ) -> Result<()> {
-    let names = disk.list(dir).during("list", dir)?;
-    let mut keys: Vec<_> = names
-        .iter()
-        .filter_map(|name| segment::parse_name(name))
-        .collect();
-    keys.sort_unstable();
     for (number, key) in keys.iter().enumerate() {
         let path = dir.join(segment::file_name(*key));
         let bytes = read_whole(disk, &path)?;

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use self::format::{Entry, FILE_HEADER_BYTES, Place, SetReader, SetWriter};
 use crate::disk::{Disk, DiskFile, read_full_at, write_all_at};
 use crate::error::{During, Result, StorageError};
+use crate::manifest::Manifest;
 use crate::place::{FileId, StoreId, StreamId};
 
 pub(crate) const NAME: &str = "checkpoints";
@@ -40,6 +41,7 @@ pub struct Checkpoints {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     rewrite_bytes_min: u64,
+    manifest: Arc<Manifest>,
     state: Mutex<State>,
     /// Removals that are not written yet; apart, so that a removal waits for no sync. Bounded by the
     /// number of stores.
@@ -54,10 +56,17 @@ struct State {
     places: HashMap<StoreId, Place>,
     last: HashMap<StreamId, u64>,
     last_file: FileId,
+    /// The serial number of the last set.
+    serial: u64,
 }
 
 impl Checkpoints {
-    pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, rewrite_bytes_min: u64) -> Result<Self> {
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        rewrite_bytes_min: u64,
+        manifest: Arc<Manifest>,
+    ) -> Result<Self> {
         let path = dir.join(NAME);
         let file = match disk.open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -72,6 +81,7 @@ impl Checkpoints {
             places: HashMap::new(),
             last: HashMap::new(),
             last_file: FileId(0),
+            serial: 0,
         };
         let reader = SetReader::open(&*file, &path)?;
         let is_older = reader.format < format::FORMAT;
@@ -79,16 +89,21 @@ impl Checkpoints {
         // A torn set at the end is cut; what a killed process wrote may not be durable yet.
         file.set_len(state.bytes).during("cut", &path)?;
         file.sync().during("sync", &path)?;
+        // An upgrade counts as a set, so that a copy from before it is recognized as older.
+        state.serial += u64::from(is_older);
+        let serial = state.serial;
         let checkpoints = Self {
             disk,
             dir: dir.to_path_buf(),
             rewrite_bytes_min,
+            manifest,
             state: Mutex::new(state),
             removed: Mutex::default(),
         };
         if is_older {
             checkpoints.rewrite(&mut checkpoints.state.lock())?;
         }
+        checkpoints.manifest.note_checkpoints(serial);
         Ok(checkpoints)
     }
 
@@ -156,11 +171,14 @@ impl Checkpoints {
             writer.remove(store)?;
             entries.push(Entry::Remove(store));
         }
+        writer.serial(state.serial + 1)?;
+        entries.push(Entry::Serial(state.serial + 1));
         let end = writer.finish()?;
         file.sync().during("sync", &path)?;
         vouch(&*file, &path, end)?;
         state.bytes = end;
         entries.into_iter().for_each(|entry| state.apply(entry));
+        self.manifest.note_checkpoints(state.serial);
         if state.bytes > 2 * state.live_bytes + self.rewrite_bytes_min {
             self.rewrite(&mut state)?;
         }
@@ -240,6 +258,7 @@ impl Checkpoints {
                 writer.stream(*stream, *index)?;
             }
             writer.file(state.last_file)?;
+            writer.serial(state.serial)?;
             writer.finish()
         })?;
         tracing::debug!(
@@ -271,6 +290,10 @@ impl State {
                 self.last_file = file.max(self.last_file);
                 None
             }
+            Entry::Serial(serial) => {
+                self.serial = serial;
+                None
+            }
         };
         self.live_bytes -= replaced.map_or(0, |place| place.file_bytes());
     }
@@ -298,6 +321,22 @@ fn create(
         .during("rename", &path)?;
     disk.sync_dir(dir).during("sync", dir)?;
     Ok((file, bytes))
+}
+
+/// The serial number of the last set in a checkpoint file; `None` if its format predates the
+/// manifest.
+pub(crate) fn read_serial(file: &dyn DiskFile, path: &Path) -> Result<Option<u64>> {
+    let reader = SetReader::open(file, path)?;
+    if reader.format < format::FORMAT_WITH_MANIFEST {
+        return Ok(None);
+    }
+    let mut last = 0;
+    reader.read(|entry| {
+        if let Entry::Serial(serial) = entry {
+            last = serial;
+        }
+    })?;
+    Ok(Some(last))
 }
 
 /// The last state of each store in a checkpoint file, in order.
@@ -330,7 +369,7 @@ fn states_of(
         Entry::Remove(store) => {
             places.remove(&store);
         }
-        Entry::Stream(..) | Entry::File(_) => {}
+        Entry::Stream(..) | Entry::File(_) | Entry::Serial(_) => {}
     })?;
     let states = places.into_iter().map(|(store, place)| {
         let blob = read_blob(file, path, &place)?;

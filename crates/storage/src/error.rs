@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::loss::{Loss, summary};
+
 /// Everything that `storage` refuses or fails at.
 #[derive(Debug, Error)]
 pub enum StorageError {
@@ -49,6 +51,9 @@ pub enum StorageError {
         /// The file.
         path: PathBuf,
     },
+    /// The operator's fault: files were deleted, truncated or replaced by older copies.
+    #[error("stored data is lost: {}", summary(.0))]
+    Lost(Vec<Loss>),
     /// The caller's fault: an item larger than a segment can ever hold.
     #[error("an item of {bytes} bytes is over the maximum of {bytes_max}")]
     ItemTooLarge {

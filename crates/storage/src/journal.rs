@@ -26,6 +26,7 @@ use self::waiting::{Pending, PendingRecord, Waiting};
 use self::writer::Writer;
 pub(crate) use self::writer::write_end;
 use crate::error::{AppendError, Poisoned, StorageError, guarded};
+use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::owner::FlushSink;
 use crate::place::StreamId;
@@ -258,11 +259,12 @@ pub(crate) struct Started<T> {
 pub(crate) fn start<T: Send + 'static>(
     options: &Options,
     pool: &Arc<Pool>,
+    manifest: Arc<Manifest>,
     last: HashMap<StreamId, u64>,
     sink: Arc<dyn FlushSink<T>>,
 ) -> std::io::Result<Started<T>> {
     let waiting = Arc::new(Waiting::new(Arc::clone(&sink), last));
-    let writer = Writer::new(Arc::clone(&waiting), Arc::clone(pool), sink);
+    let writer = Writer::new(Arc::clone(&waiting), Arc::clone(pool), manifest, sink);
     let door: Arc<dyn Door> = Arc::clone(&waiting) as Arc<dyn Door>;
     let thread_door = Arc::clone(&door);
     let thread = std::thread::Builder::new()

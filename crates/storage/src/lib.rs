@@ -4,6 +4,7 @@
 //! Knows bytes, streams and items. Must not know AMQP, queues, Raft, or what a payload means.
 
 mod error;
+mod loss;
 mod options;
 mod place;
 
@@ -18,14 +19,18 @@ mod check;
 mod checkpoint;
 mod condemned;
 mod journal;
+mod manifest;
 mod moving;
 mod page_out;
 mod recovery;
+mod repair;
 mod room;
 mod segment;
 mod storage;
+mod verify;
 
 pub use error::{AppendError, Poisoned, StorageError};
+pub use loss::{Loss, LossKind, LostFile};
 pub use options::{Options, RECORD_BYTES_MAX};
 pub use place::{FileId, Location, Position, StoreId, StreamId, Tier};
 
@@ -33,11 +38,12 @@ pub use disk::{BLOCK_BYTES, Disk, DiskFile, DiskLock, RealDisk, WRITE_PARTS_MAX}
 pub use freed_memory::give_back_freed_memory;
 pub use owner::{Ends, FlushSink, Flushed, LiveItem, Owner};
 
-pub use check::{Checked, Damage, Found, check, check_on};
+pub use check::{Checked, Damage, Found, check, check_on, check_without_items};
 pub use checkpoint::{Checkpoint, Checkpoints};
 pub use journal::sync_times::{SYNC_CLASSES_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};
 pub use recovery::{Recovery, Replayed, ReplayedRecord};
+pub use repair::{Repair, accept_loss, accept_loss_on};
 pub use segment::{
     Item, RecoveredItem, RecoveredItems, Run, SegmentSpan, SegmentStore, SegmentUsage, StoreUsage,
 };

@@ -17,7 +17,8 @@ use crate::disk::Disk;
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool::{self, FreeFile, SealedFile};
 use crate::journal::scan::{Age, Scanner};
-use crate::journal::write_end;
+use crate::journal::{record, write_end};
+use crate::manifest::Manifest;
 use crate::place::{FileId, Position, StoreId, StreamId};
 use crate::segment::SegmentStore;
 
@@ -49,6 +50,7 @@ pub struct Recovery {
     dir: PathBuf,
     segments: Arc<SegmentStore>,
     checkpoints: Arc<Checkpoints>,
+    manifest: Arc<Manifest>,
 }
 
 /// The proof that the journal was replayed, for `Storage::start`.
@@ -67,12 +69,14 @@ impl Recovery {
         dir: PathBuf,
         segments: Arc<SegmentStore>,
         checkpoints: Arc<Checkpoints>,
+        manifest: Arc<Manifest>,
     ) -> Self {
         Self {
             disk,
             dir,
             segments,
             checkpoints,
+            manifest,
         }
     }
 
@@ -164,6 +168,18 @@ impl Recovery {
         let path = pool::used_path(&self.dir, id);
         let file = self.disk.open(&path).during("open", &path)?;
         let scan = Scanner::open(&*file, &path, id, age)?.scan(|record| ahead.push(record))?;
+        // What the manifest lists was durable, so it is no torn tail.
+        let (end, ended) = scan
+            .as_ref()
+            .map_or((0, false), |scan| (scan.end, scan.ended));
+        let listed = self.manifest.journal_offset(id);
+        if listed.is_some_and(|listed| end < listed || (end == listed && !ended)) {
+            return Err(StorageError::Corrupt {
+                path,
+                offset: end,
+                what: "a record",
+            });
+        }
         let Some(scan) = scan.filter(|scan| scan.records > 0) else {
             replayed
                 .free
@@ -180,6 +196,12 @@ impl Recovery {
             // good, before a younger file makes this one count as complete.
             write_end(&*file, &path, id, scan.capacity, scan.end)?;
         }
+        // A file that has no room for an end mark is listed by its first record.
+        let last_record = match scan.end + record::RECORD_HEADER_BYTES <= scan.capacity {
+            true => scan.end,
+            false => record::FILE_HEADER_BYTES,
+        };
+        self.manifest.note_journal(id, last_record);
         replayed.records += scan.records;
         for (stream, index) in &scan.last {
             let last = replayed.last.entry(*stream).or_default();

@@ -40,6 +40,7 @@ use crate::bell::Bell;
 use crate::disk::{Disk, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool::Pool;
+use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::place::{Location, StoreId, Tier};
 
@@ -123,6 +124,7 @@ impl SegmentStore {
         tier: Tier,
         options: &Options,
         bell: Arc<Bell>,
+        manifest: Option<Arc<Manifest>>,
     ) -> Result<Self> {
         let mut names = disk.list(dir).during("list", dir)?;
         if tier == Tier::Paged {
@@ -139,9 +141,18 @@ impl SegmentStore {
                 .account
                 .lock()
                 .found(segment);
+            if let Some(manifest) = &manifest {
+                manifest.note_found_segment((store, segment));
+            }
         }
         Ok(Self {
-            files: OpenFiles::new(disk, dir, options.open_segments_max, tier == Tier::Durable),
+            files: OpenFiles::new(
+                disk,
+                dir,
+                options.open_segments_max,
+                tier == Tier::Durable,
+                manifest,
+            ),
             segment_bytes: options.segment_bytes,
             dead_bytes_allowed: options.dead_bytes_allowed,
             store_count: AtomicU64::new(stores.len() as u64),
@@ -301,6 +312,24 @@ impl SegmentStore {
         dead
     }
 
+    /// Takes those of the segments that are still condemned out of the manifest, with one save.
+    pub(crate) fn unlist(&self, keys: &[Key]) -> Result<()> {
+        let Some(manifest) = self.files.manifest() else {
+            return Ok(());
+        };
+        for key in keys {
+            let Some(held) = self.store(key.0) else {
+                continue;
+            };
+            // Under the account's lock: a segment that gets a new item later is listed again.
+            let account = held.account.lock();
+            if account.is_condemned(key.1) {
+                manifest.forget_segment(*key);
+            }
+        }
+        manifest.save_if_listed(keys)
+    }
+
     /// Removes a condemned segment. One that was a journal file goes back to the journal, if that has use for it.
     pub(crate) fn remove(
         &self,
@@ -320,6 +349,8 @@ impl SegmentStore {
         if !is_condemned {
             return Ok(());
         }
+        // With the writer held, nobody can list it again before it is gone.
+        self.unlist(&[key])?;
         writer.forget(key.1);
         self.files.forget(key);
         let path = self.files.path(key);
@@ -454,6 +485,12 @@ impl SegmentStore {
                 is_adopted: trailer.kind() == Kind::Adopted,
             };
             held.account.lock().surveyed(key.1, found);
+            // Only an adopted file has a footer that is known to be durable, and needs it.
+            let bytes = match found.is_adopted {
+                true => segment.file.len().during("measure", &segment.path)?,
+                false => found.file_bytes,
+            };
+            self.files.note(key, &*segment.file, bytes)?;
             if is_newest {
                 writer.load_nothing(key.1);
             }
@@ -474,6 +511,7 @@ impl SegmentStore {
         };
         held.account.lock().surveyed(key.1, found);
         self.tidy(&segment, &contents, is_newest)?;
+        self.files.note(key, &*segment.file, contents.end)?;
         if is_newest {
             writer.load(key, &contents);
         }
@@ -522,8 +560,14 @@ mod tests {
     fn nobody_who_releases_waits_for_the_removal_of_other_segments() -> Result<()> {
         let dir = tempfile::tempdir().expect("a folder");
         let (disk, options) = (Arc::new(RealDisk), Options::default());
-        let segments =
-            SegmentStore::open(disk, dir.path(), Tier::Durable, &options, Arc::default())?;
+        let segments = SegmentStore::open(
+            disk,
+            dir.path(),
+            Tier::Durable,
+            &options,
+            Arc::default(),
+            None,
+        )?;
         let (store, body) = (StoreId(1), vec![0; 2 << 20]);
         let item = Item {
             id: 1,

@@ -20,6 +20,7 @@ use crate::error::{During, Result, StorageError};
 use crate::journal::pool::Pool;
 use crate::journal::sync_times::SyncTimes;
 use crate::journal::{self, Door, Journal};
+use crate::manifest::{self, Manifest};
 use crate::options::Options;
 use crate::owner::{FlushSink, Owner};
 use crate::page_out::PageOut;
@@ -27,6 +28,7 @@ use crate::place::{StoreId, Tier};
 use crate::recovery::{Recovery, Replayed};
 use crate::room::{PatientDisk, Room};
 use crate::segment::SegmentStore;
+use crate::verify::find_losses;
 
 /// How long a stop waits for full journal files to be flushed so that the last records can be written.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
@@ -51,6 +53,7 @@ pub struct Storage {
     paged: Arc<SegmentStore>,
     page_out: Arc<PageOut>,
     checkpoints: Arc<Checkpoints>,
+    manifest: Arc<Manifest>,
     bell: Arc<Bell>,
     room: Arc<Room>,
     stop: Arc<AtomicBool>,
@@ -121,12 +124,30 @@ impl Storage {
         }
         disk.sync_dir(dir).during("sync", dir)?;
         check_whole(&*disk, dir, &[&journal_dir, &segments_dir])?;
+        let stored = manifest::read(&*disk, dir)?;
+        let losses = find_losses(&*disk, dir, stored.as_ref().map(|stored| &stored.listing))?;
+        if !losses.is_empty() {
+            return Err(StorageError::Lost(losses));
+        }
         let bell = Arc::new(Bell::default());
-        let checkpoints =
-            Checkpoints::open(Arc::clone(&disk), dir, options.checkpoint_rewrite_bytes_min)?;
-        let open_segments = |dir: &Path, tier| {
+        // Before the checkpoint file is created or upgraded: its format says that there is a manifest.
+        let manifest = Arc::new(Manifest::open(
+            Arc::clone(&disk),
+            dir,
+            &segments_dir,
+            stored,
+            Arc::clone(&bell),
+        )?);
+        let checkpoints = Checkpoints::open(
+            Arc::clone(&disk),
+            dir,
+            options.checkpoint_rewrite_bytes_min,
+            Arc::clone(&manifest),
+        )?;
+        let open_segments = |dir: &Path, tier: Tier| {
             let bell = Arc::clone(&bell);
-            SegmentStore::open(Arc::clone(&disk), dir, tier, &options, bell).map(Arc::new)
+            let manifest = (tier == Tier::Durable).then(|| Arc::clone(&manifest));
+            SegmentStore::open(Arc::clone(&disk), dir, tier, &options, bell, manifest).map(Arc::new)
         };
         let segments = open_segments(&segments_dir, Tier::Durable)?;
         let paged = open_segments(&paged_dir, Tier::Paged)?;
@@ -136,6 +157,7 @@ impl Storage {
             journal_dir,
             Arc::clone(&segments),
             Arc::clone(&checkpoints),
+            Arc::clone(&manifest),
         );
         let storage = Self {
             disk,
@@ -145,6 +167,7 @@ impl Storage {
             paged,
             page_out: Arc::default(),
             checkpoints,
+            manifest,
             bell,
             room,
             stop: Arc::default(),
@@ -182,7 +205,8 @@ impl Storage {
             Arc::clone(&self.bell),
         )?;
         let pool = Arc::new(pool);
-        let started = journal::start(&self.options, &pool, last, sink)
+        let manifest = Arc::clone(&self.manifest);
+        let started = journal::start(&self.options, &pool, manifest, last, sink)
             .during("start the journal thread of", &self.dir)?;
         self.room.be_patient();
         let journal = Some(started.thread);
@@ -215,6 +239,7 @@ impl Storage {
             paged: Arc::clone(&self.paged),
             page_out: Arc::clone(&self.page_out),
             checkpoints: Arc::clone(&self.checkpoints),
+            manifest: Arc::clone(&self.manifest),
             door: Arc::clone(&running.door),
             owner,
             bell: Arc::clone(&self.bell),
@@ -329,12 +354,20 @@ impl Storage {
         self.room.give_up();
         self.stop.store(true, Ordering::Release);
         self.bell.ring();
+        let had_owner = running.background.is_some();
         join(running.background.take());
         if let Some(poisoned) = running.door.poisoned() {
             return Err(poisoned.into());
         }
         // Removals that no later set carried.
-        self.checkpoints.put(&[])
+        self.checkpoints.put(&[])?;
+        if !had_owner {
+            // Only the background thread syncs the segments that a killed process left.
+            return Ok(());
+        }
+        self.manifest
+            .save()
+            .inspect_err(|error| running.door.poison(error))
     }
 }
 
@@ -366,7 +399,7 @@ fn wait_for_journal(running: &Running, room: &Room) {
 
 /// The checkpoints are there before anything else. Without them the owner would take all that it finds for
 /// leftovers of what was deleted.
-fn check_whole(disk: &dyn Disk, dir: &Path, filled_later: &[&Path]) -> Result<()> {
+pub(crate) fn check_whole(disk: &dyn Disk, dir: &Path, filled_later: &[&Path]) -> Result<()> {
     let names = |dir: &Path| disk.list(dir).during("list", dir);
     if names(dir)?.iter().any(|name| name == checkpoint::NAME) {
         return Ok(());

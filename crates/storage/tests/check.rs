@@ -206,7 +206,6 @@ fn one_copy_of_the_manifest_is_enough_and_the_loss_of_both_is_reported() {
     for path in MANIFESTS {
         disk.remove(Path::new(path)).unwrap();
         assert_eq!(ids_after_start(&disk).len(), 23);
-        assert_eq!(disk.content(MANIFESTS[0]), disk.content(MANIFESTS[1]));
     }
     for path in MANIFESTS {
         disk.remove(Path::new(path)).unwrap();

@@ -13,8 +13,11 @@ use crate::error::{During, Result, StorageError};
 use crate::place::{FileId, StoreId, StreamId};
 
 /// Version 2 adds the entry of a journal file. It also says that there may be adopted files among the segments,
-/// which a release that knows only version 1 would take for empty ones.
-pub(super) const FORMAT: u16 = 2;
+/// which a release that knows only version 1 would take for empty ones. Version 3 adds the serial number
+/// of a set, and says that the directory has a manifest, which earlier releases would not maintain.
+pub(super) const FORMAT: u16 = 3;
+/// The first version that implies a manifest.
+pub(super) const FORMAT_WITH_MANIFEST: u16 = 3;
 const MAGIC: [u8; 8] = *b"SLQCHKP\0";
 pub(super) const FILE_HEADER_BYTES: u64 = 16;
 
@@ -31,6 +34,7 @@ const KIND_PUT: u8 = 1;
 const KIND_REMOVE: u8 = 2;
 const KIND_STREAM: u8 = 3;
 const KIND_FILE: u8 = 4;
+const KIND_SERIAL: u8 = 5;
 
 /// Where a blob lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +63,8 @@ pub(super) enum Entry {
     Stream(StreamId, u64),
     /// A journal file that was given up, and no name may tell of any more.
     File(FileId),
+    /// The serial number of the set, by which the manifest recognizes an older copy of the file.
+    Serial(u64),
 }
 
 pub(super) fn encode_file_header() -> Vec<u8> {
@@ -144,6 +150,11 @@ impl<'a> SetWriter<'a> {
 
     pub(super) fn file(&mut self, file: FileId) -> Result<()> {
         self.entry(KIND_FILE, 0, 0, file.0);
+        self.close_full_frame()
+    }
+
+    pub(super) fn serial(&mut self, serial: u64) -> Result<()> {
+        self.entry(KIND_SERIAL, 0, 0, serial);
         self.close_full_frame()
     }
 
@@ -368,6 +379,7 @@ fn parse_entry(rest: &mut &[u8], at: u64) -> Option<Entry> {
         KIND_REMOVE => Some(Entry::Remove(StoreId(id))),
         KIND_STREAM => Some(Entry::Stream(StreamId(u32::try_from(id).ok()?), number)),
         KIND_FILE => Some(Entry::File(FileId(number))),
+        KIND_SERIAL => Some(Entry::Serial(number)),
         _ => None,
     }
 }

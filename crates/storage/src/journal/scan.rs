@@ -109,6 +109,16 @@ impl<'a> Scanner<'a> {
         Ok(Some(scan))
     }
 
+    /// Whether a whole record of this file's generation, or its end mark, begins at `offset`.
+    pub(crate) fn has_record_at(mut self, offset: u64) -> Result<bool> {
+        let id = self.id;
+        let bytes = self.read(offset, record::RECORD_HEADER_BYTES)?;
+        let Some(header) = bytes.and_then(|bytes| record::decode_record_header(bytes, id)) else {
+            return Ok(false);
+        };
+        Ok(header.end || self.payload(offset, &header)?.is_some())
+    }
+
     fn record(&self, start: u64, header: &RecordHeader, payload: Bytes) -> ReplayedRecord {
         let offset = u32::try_from(start + record::RECORD_HEADER_BYTES).unwrap_or(u32::MAX);
         let at = Position {

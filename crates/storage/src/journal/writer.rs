@@ -15,6 +15,7 @@ use super::record::{self, RecordHeader};
 use super::waiting::{Pending, PendingRecord, Taken, Waiting};
 use crate::disk::{DiskFile, write_all_at};
 use crate::error::{During, Result, StorageError};
+use crate::manifest::Manifest;
 use crate::owner::{FlushSink, Flushed};
 use crate::place::{FileId, Position, StreamId};
 
@@ -30,6 +31,7 @@ const PADDING: [u8; record::ALIGNMENT as usize] = [0; record::ALIGNMENT as usize
 pub(super) struct Writer<T> {
     waiting: Arc<Waiting<T>>,
     pool: Arc<Pool>,
+    manifest: Arc<Manifest>,
     sink: Arc<dyn FlushSink<T>>,
     /// Taken and not written yet.
     queue: VecDeque<Pending<T>>,
@@ -43,6 +45,8 @@ struct Active {
     fresh: FreshFile,
     /// Where the next record begins.
     end: u64,
+    /// Where the last record begins.
+    last_record: u64,
     /// Everything before this is durable. Nothing is in a fresh file, not even its header.
     synced: u64,
     last: HashMap<StreamId, u64>,
@@ -55,11 +59,13 @@ impl<T: Send + 'static> Writer<T> {
     pub(super) fn new(
         waiting: Arc<Waiting<T>>,
         pool: Arc<Pool>,
+        manifest: Arc<Manifest>,
         sink: Arc<dyn FlushSink<T>>,
     ) -> Self {
         Self {
             waiting,
             pool,
+            manifest,
             sink,
             queue: VecDeque::new(),
             active: None,
@@ -75,7 +81,8 @@ impl<T: Send + 'static> Writer<T> {
                 Taken::SealRequest => self.seal()?,
                 // The end mark makes a restart after a clean stop check every record strictly.
                 Taken::Closed => {
-                    return self.active.map_or(Ok(()), |mut active| active.write_end());
+                    let active = self.active.as_mut();
+                    return active.map_or(Ok(()), |active| active.write_end(&self.manifest));
                 }
                 Taken::Poisoned => return Ok(()),
             }
@@ -124,6 +131,8 @@ impl<T: Send + 'static> Writer<T> {
         let began = Instant::now();
         active.write()?;
         self.pool.sync_clock.took(began.elapsed());
+        self.manifest
+            .note_journal(active.fresh.id, active.last_record);
         let records = self.done.iter().filter_map(|flushed| flushed.at);
         let (count, bytes) =
             records.fold((0, 0), |(n, bytes), at| (n + 1, bytes + u64::from(at.len)));
@@ -143,7 +152,7 @@ impl<T: Send + 'static> Writer<T> {
         let Some(mut active) = self.active.take() else {
             return Ok(());
         };
-        active.write_end()?;
+        active.write_end(&self.manifest)?;
         let last = active.last.into_iter().collect();
         self.pool.seal(SealedFile {
             id: active.fresh.id,
@@ -162,6 +171,7 @@ impl<T: Send + 'static> Writer<T> {
         self.active = Some(Active {
             fresh,
             end: record::FILE_HEADER_BYTES,
+            last_record: record::FILE_HEADER_BYTES,
             synced: 0,
             last: HashMap::new(),
             landmarks: Landmarks::default(),
@@ -214,6 +224,7 @@ impl Active {
         self.fresh
             .push(PADDING.get(..padding as usize).unwrap_or_default())?;
         let offset = self.end + record::RECORD_HEADER_BYTES;
+        self.last_record = self.end;
         self.end += file_bytes;
         Ok(Position {
             file: self.fresh.id,
@@ -245,13 +256,18 @@ impl Active {
             .max(end)
     }
 
-    fn write_end(&mut self) -> Result<()> {
+    fn write_end(&mut self, manifest: &Manifest) -> Result<()> {
         let FreshFile { id, capacity, .. } = self.fresh;
         let Some(mark) = end_mark(id, capacity, self.end) else {
             return Ok(());
         };
         self.fresh.push(&mark)?;
-        self.fresh.sync(0)
+        self.fresh.sync(0)?;
+        // A file without records is not listed: the next recovery recycles it.
+        if self.end > record::FILE_HEADER_BYTES {
+            manifest.note_journal(id, self.end);
+        }
+        Ok(())
     }
 }
 

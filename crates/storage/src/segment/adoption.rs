@@ -65,6 +65,9 @@ impl SegmentStore {
             return Ok(None);
         }
         writer.load_nothing(key.1);
+        let file = self.files.get(key).during("open", path)?;
+        let bytes = file.len().during("measure", path)?;
+        self.files.note(key, &*file, bytes)?;
         let found = Survey {
             items: entries.len() as u64,
             item_bytes: entries.iter().map(|entry| u64::from(entry.len)).sum(),

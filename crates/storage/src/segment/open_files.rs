@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use super::format::Records;
 use super::remembered::{self, Remembered};
 use crate::disk::{Disk, DiskFile};
+use crate::error::Result;
+use crate::manifest::{self, ListedSegment, Manifest};
 use crate::place::StoreId;
 
 /// A segment of a store.
@@ -24,6 +26,8 @@ pub(super) struct OpenFiles {
     dir: PathBuf,
     files_max: usize,
     is_durable: bool,
+    /// Where durable segments are listed.
+    manifest: Option<Arc<Manifest>>,
     files: Mutex<Files>,
     /// Footer entries that open segments may still remember, all together.
     memory: Arc<AtomicU64>,
@@ -61,12 +65,19 @@ pub(crate) fn parse_name(name: &str) -> Option<Key> {
 }
 
 impl OpenFiles {
-    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path, files_max: usize, is_durable: bool) -> Self {
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        files_max: usize,
+        is_durable: bool,
+        manifest: Option<Arc<Manifest>>,
+    ) -> Self {
         Self {
             disk,
             dir: dir.to_path_buf(),
             files_max,
             is_durable,
+            manifest,
             files: Mutex::default(),
             memory: Arc::new(AtomicU64::new(remembered::ENTRIES_MAX)),
         }
@@ -80,6 +91,20 @@ impl OpenFiles {
     /// Whether what is written must survive a restart.
     pub(super) fn is_durable(&self) -> bool {
         self.is_durable
+    }
+
+    pub(super) fn manifest(&self) -> Option<&Manifest> {
+        self.manifest.as_deref()
+    }
+
+    /// Notes in the manifest that the first `bytes` of a segment are durable. The caller holds the
+    /// store's writer, so the segment is not being removed.
+    pub(super) fn note(&self, key: Key, file: &dyn DiskFile, bytes: u64) -> Result<()> {
+        if let Some(listed) = self.manifest() {
+            let fingerprint = manifest::fingerprint(file, &self.path(key), bytes)?;
+            listed.note_segment(key, ListedSegment { bytes, fingerprint });
+        }
+        Ok(())
     }
 
     pub(super) fn dir(&self) -> &Path {

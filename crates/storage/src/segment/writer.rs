@@ -153,6 +153,7 @@ impl Writer {
             {
                 file.sync().during("sync", &files.path(open.key))?;
                 open.synced = open.written;
+                files.note(open.key, &*file, open.written)?;
             }
             open.buffer = Vec::new();
         }
@@ -185,7 +186,8 @@ impl Writer {
             file,
         };
         if let Some(entries) = open.entries {
-            return write_footer(&segment, entries.entries(), open.written);
+            write_footer(&segment, entries.entries(), open.written)?;
+            return files.note(open.key, &*segment.file, open.written);
         }
         let contents = segment
             .contents()?
@@ -198,7 +200,8 @@ impl Writer {
                 what: "a segment just written",
             });
         };
-        write_footer(&segment, &contents.entries, contents.end)
+        write_footer(&segment, &contents.entries, contents.end)?;
+        files.note(open.key, &*segment.file, contents.end)
     }
 
     /// Ends the open segment without a footer if it is this one: it is about to be compacted, and what

@@ -1,0 +1,103 @@
+//! Compares a data directory with its manifest, without changing anything.
+//!
+//! It reads the checkpoint file, one record of each journal file and four bytes of each segment.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::checkpoint;
+use crate::disk::{Disk, DiskFile};
+use crate::error::{During, Result, StorageError};
+use crate::journal::pool;
+use crate::journal::scan::{Age, Scanner};
+use crate::loss::{Loss, LossKind, LostFile};
+use crate::manifest::{self, ListedSegment, Listing};
+use crate::place::FileId;
+use crate::segment;
+use crate::storage::{JOURNAL, SEGMENTS};
+
+/// Returns the files that hold less than the listing requires: the checkpoint file, then journal
+/// files from the oldest on, then segments. `listing` is `None` if there is no valid manifest.
+pub(crate) fn find_losses(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: Option<&Listing>,
+) -> Result<Vec<Loss>> {
+    let mut losses = Vec::from_iter(checkpoint_loss(disk, dir, listing)?);
+    let Some(listing) = listing else {
+        return Ok(losses);
+    };
+    for (id, offset) in &listing.journal {
+        let path = pool::used_path(&dir.join(JOURNAL), *id);
+        let kind = journal_loss(disk, &path, *id, *offset)?;
+        let file = LostFile::Journal(*id);
+        losses.extend(kind.map(|kind| Loss { path, file, kind }));
+    }
+    for (key, listed) in &listing.segments {
+        let path = dir.join(SEGMENTS).join(segment::file_name(*key));
+        let kind = segment_loss(disk, &path, *listed)?;
+        let file = LostFile::Segment(key.0, key.1);
+        losses.extend(kind.map(|kind| Loss { path, file, kind }));
+    }
+    Ok(losses)
+}
+
+/// The checkpoint file and the manifest each show whether the other one is lost.
+fn checkpoint_loss(disk: &dyn Disk, dir: &Path, listing: Option<&Listing>) -> Result<Option<Loss>> {
+    let path = dir.join(checkpoint::NAME);
+    let required = listing.map_or(0, |listing| listing.checkpoint_serial);
+    let (serial, kind) = match open_existing(disk, &path)? {
+        None => (None, LossKind::Missing),
+        Some(file) => match checkpoint::read_serial(&*file, &path) {
+            // Whoever reads the states reports the damage, with its offset.
+            Err(StorageError::Corrupt { .. }) => return Ok(None),
+            read => (read?, LossKind::Outdated),
+        },
+    };
+    if listing.is_none() && serial.is_some() {
+        return Ok(Some(Loss {
+            path: dir.join(manifest::NAMES[0]),
+            file: LostFile::Manifest,
+            kind: LossKind::Missing,
+        }));
+    }
+    let file = LostFile::Checkpoints;
+    let is_lost = serial.unwrap_or(0) < required;
+    Ok(is_lost.then_some(Loss { path, file, kind }))
+}
+
+/// The length of a journal file proves nothing, since it is preallocated or recycled.
+fn journal_loss(disk: &dyn Disk, path: &Path, id: FileId, offset: u64) -> Result<Option<LossKind>> {
+    let Some(file) = open_existing(disk, path)? else {
+        return Ok(Some(LossKind::Missing));
+    };
+    let is_whole = Scanner::open(&*file, path, id, Age::Newest)?.has_record_at(offset)?;
+    Ok((!is_whole).then_some(LossKind::Outdated))
+}
+
+fn segment_loss(disk: &dyn Disk, path: &Path, listed: ListedSegment) -> Result<Option<LossKind>> {
+    let Some(file) = open_existing(disk, path)? else {
+        return Ok(Some(LossKind::Missing));
+    };
+    let bytes = file.len().during("measure", path)?;
+    let expected_bytes = listed.bytes;
+    // A truncated file may be too short to have a fingerprint.
+    let found = manifest::fingerprint(&*file, path, bytes.min(expected_bytes))?;
+    let is_truncated = bytes < expected_bytes;
+    if found != listed.fingerprint && (found != 0 || !is_truncated) {
+        return Ok(Some(LossKind::Outdated));
+    }
+    Ok(is_truncated.then_some(LossKind::Truncated {
+        bytes,
+        expected_bytes,
+    }))
+}
+
+/// Opens a file; returns `None` if it does not exist.
+pub(crate) fn open_existing(disk: &dyn Disk, path: &Path) -> Result<Option<Arc<dyn DiskFile>>> {
+    match disk.open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        opened => opened.during("open", path).map(Some),
+    }
+}
