@@ -116,7 +116,8 @@ impl Broker {
             path: options.data_dir.clone(),
             source,
         })?;
-        let (storage, recovery) = Storage::open(&options.data_dir, options.storage.clone())?;
+        let (storage, recovery) = Storage::open(&options.data_dir, options.storage.clone())
+            .map_err(|error| crate::loss::explain(&options.data_dir, error))?;
         let node = Arc::new_cyclic(|me| Node::new(me.clone(), options, storage));
         let replayed = recovery::recover(&node, recovery)?;
         let failing = node.me.clone();

@@ -8,23 +8,20 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Weak;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use broker_core::metadata::QueueId;
-use broker_core::settings::QueueKind;
 use serde::Serialize;
 use storage::{Checked, Found, StorageError, StreamId};
 
 use crate::apply::entry_id;
 use crate::durability::METADATA_STREAM;
-use crate::files::METADATA_STORE;
-use crate::ledger::Checkpoint;
-use crate::metadata_store::MetadataStore;
-use crate::options::BrokerOptions;
+use crate::error::OpenError;
+use crate::loss;
 use crate::record::{Blob, Command, Commands};
 use crate::route::keeps;
+use crate::stored_state::StoredState;
 
 /// Files of salvaged messages that are open at once.
 const OPEN_MAX: usize = 128;
@@ -54,6 +51,15 @@ pub struct DataReport {
     pub metadata_readable: bool,
     /// The queues that have messages, in order of their numbers.
     pub queues: Vec<QueueFound>,
+    /// One sentence for each lost file, and for each state that a start would refuse.
+    pub problems: Vec<String>,
+}
+
+impl DataReport {
+    /// Whether nothing is damaged, lost or unreadable.
+    pub fn is_intact(&self) -> bool {
+        self.metadata_readable && self.checked.damage.is_empty() && self.problems.is_empty()
+    }
 }
 
 /// A queue's messages on disk.
@@ -78,9 +84,7 @@ pub struct QueueFound {
 /// It is no data directory, a broker uses it, or the folder cannot be written. Damage is no error:
 /// it is in the report.
 pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, CheckError> {
-    let mut known = Known::new(dir);
-    let learnt_from = storage::check(dir, |found| known.learn(&found))?;
-    known.metadata_readable &= learnt_from.has_states();
+    let (known, _) = StoredState::read(dir, None)?;
     if let Some(folder) = salvage {
         std::fs::create_dir_all(folder).map_err(writing(folder))?;
     }
@@ -99,85 +103,30 @@ pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, Chec
     }
     let queues = saving.queues.into_values().collect();
     Ok(DataReport {
+        problems: problems(&known, &checked),
         checked,
         metadata_readable: known.metadata_readable,
         queues,
     })
 }
 
-/// What must be known of everything before a message can be told dead or alive.
-struct Known {
-    metadata: MetadataStore,
-    metadata_readable: bool,
-    states: HashMap<u64, (u64, Checkpoint)>,
-    forgotten: HashSet<(u64, u64)>,
-}
-
-impl Known {
-    fn new(dir: &Path) -> Self {
-        Self {
-            metadata: MetadataStore::new(
-                BrokerOptions::new(dir).fresh_metadata(),
-                Weak::new(),
-                None,
-            ),
-            metadata_readable: true,
-            states: HashMap::new(),
-            forgotten: HashSet::new(),
-        }
+fn problems(known: &StoredState, checked: &Checked) -> Vec<String> {
+    let mut problems = loss::describe(known, &checked.losses);
+    for store in &known.unreadable_states {
+        let what = format!("queue store {store}");
+        problems.push(OpenError::Unreadable { what }.to_string());
     }
-
-    fn learn(&mut self, found: &Found) {
-        match found {
-            Found::State(store, state) if *store == METADATA_STORE => {
-                self.metadata_readable &= self.metadata.restore(&state.blob).is_ok();
-            }
-            Found::State(store, state) => {
-                if let Some(read) = Checkpoint::read(&state.blob) {
-                    self.states.insert(store.0, (state.covered, read));
-                }
-            }
-            Found::Record {
-                stream,
-                index,
-                payload,
-            } if *stream == METADATA_STREAM => {
-                if !self.metadata.covers(*index) {
-                    self.metadata.apply_entry(*index, payload, |_, _, _| {});
-                }
-            }
-            Found::Record { payload, .. } => {
-                for command in Commands::of(payload).into_iter().flatten().flatten() {
-                    if let Command::Forget { queue, entries } = command {
-                        self.forgotten
-                            .extend(entries.iter().map(|entry| (queue, entry)));
-                    }
-                }
-            }
-            Found::Item { .. } => {}
-        }
+    if known.metadata_readable
+        && let Some(store) = known.unknown_stores(checked).first()
+    {
+        problems.push(OpenError::OldMetadata { queue: store.0 }.to_string());
     }
-
-    /// `vhost/name` and kind; `None` when the queue was deleted.
-    fn queue(&self, queue: u64) -> Option<(Option<String>, QueueKind)> {
-        let metadata = self.metadata.read();
-        match metadata.queue_by_id(QueueId(queue)) {
-            Some(record) => {
-                let name = format!("{}/{}", record.vhost.as_str(), record.name.as_str());
-                Some((Some(name), record.kind))
-            }
-            // Without metadata nobody knows what was deleted: better too much than too little.
-            None if !self.metadata_readable || metadata.next_queue().0 <= queue => {
-                Some((None, QueueKind::Quorum))
-            }
-            None => None,
-        }
-    }
+    problems
 }
 
 /// The second look: the live messages themselves.
 struct Saving<'a> {
-    known: &'a Known,
+    known: &'a StoredState,
     folder: Option<&'a Path>,
     queues: BTreeMap<u64, QueueFound>,
     seen: HashSet<(u64, u64)>,

@@ -39,6 +39,12 @@ pub enum OpenError {
         /// The queue's number.
         queue: u64,
     },
+    /// Data files were deleted, truncated or replaced by older copies.
+    #[error("stored data is lost: {}", files.join("; "))]
+    Lost {
+        /// One sentence for each of the first files, with the queues that it affects.
+        files: Vec<String>,
+    },
     /// The operator's fault: queues live in groups that would not be there.
     #[error(
         "`quorum.groups` is {configured}, but stored queues are spread over at least {needed} groups; it may \

@@ -33,6 +33,7 @@ mod import;
 mod ledger;
 mod leftovers;
 mod long_work;
+mod loss;
 mod maintenance;
 mod metadata_store;
 mod node;
@@ -55,6 +56,7 @@ mod server_name;
 mod session;
 mod signals;
 mod standing;
+mod stored_state;
 mod tenants;
 mod timers;
 mod touched;
@@ -72,6 +74,8 @@ pub use cluster::{LinkSecurity, LinkStream, Securing};
 pub use counters::MessageCounts;
 pub use error::OpenError;
 pub use flow::FlowOptions;
+pub use flow::alarm::machine::memory_limit_bytes;
+pub use loss::{AcceptError, AcceptedLoss, accept_loss};
 pub use options::BrokerOptions;
 pub use outbox::{
     Fillable, MessageView, OUTBOX_MARK, Outbox, Outgoing, Sent, is_left_to_turn, turn,

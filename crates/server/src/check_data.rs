@@ -18,7 +18,7 @@ pub(crate) fn run(dir: &Path, salvage: Option<&Path>) -> ExitCode {
         Ok(report) => {
             // A closed standard output leaves nobody to tell.
             let _ = std::io::stdout().write_all(words(&report).as_bytes());
-            match report.checked.damage.is_empty() {
+            match report.is_intact() {
                 true => ExitCode::SUCCESS,
                 false => ExitCode::from(EXIT_DAMAGED),
             }
@@ -70,7 +70,16 @@ fn words(report: &DataReport) -> String {
             damage.what
         ));
     }
-    if checked.damage.is_empty() {
+    for problem in &report.problems {
+        lines.push(format!("DAMAGED {problem}"));
+    }
+    if report.is_intact() {
+        if !checked.has_manifest {
+            lines.push(
+                "an earlier release wrote this directory: missing files cannot be detected"
+                    .to_owned(),
+            );
+        }
         lines.push("nothing is damaged".to_owned());
     }
     lines.join("\n") + "\n"

@@ -76,10 +76,12 @@ pub(crate) enum Failure {
     #[error("cannot catch signals: {0}")]
     Signals(io::Error),
     /// The data folder cannot be opened.
-    #[error("`node.data_dir`: {why}; {}", next_step(why, data_dir))]
+    #[error("`node.data_dir`: {why}; {}", next_step(why, data_dir, *is_clustered))]
     Open {
         /// The folder.
         data_dir: PathBuf,
+        /// Whether the node is configured as a member of a cluster.
+        is_clustered: bool,
         /// What is wrong.
         why: OpenError,
     },
@@ -141,11 +143,12 @@ impl Failure {
     }
 }
 
-fn next_step(why: &OpenError, data_dir: &Path) -> String {
+fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
     let folder = data_dir.display();
     match why {
         OpenError::CreateDataDir { source, .. } => io_step(source),
-        OpenError::Storage(storage) => storage_step(storage, data_dir),
+        OpenError::Storage(storage) => storage_step(storage, data_dir, is_clustered),
+        OpenError::Lost { .. } => loss_step(data_dir, is_clustered),
         OpenError::FewerGroups { .. } => "then start again".to_owned(),
         OpenError::Thread(_) => "check the limits of this user (ulimit -u)".to_owned(),
         OpenError::MetadataFormat { .. } => {
@@ -159,20 +162,42 @@ fn next_step(why: &OpenError, data_dir: &Path) -> String {
         OpenError::Metadata(_)
         | OpenError::Unreadable { .. }
         | OpenError::OldMetadata { .. }
-        | OpenError::Log(_) => damage_step(data_dir),
+        | OpenError::Log(_) => damage_step(data_dir, is_clustered),
     }
 }
 
-/// What was stored does not read back.
-fn damage_step(data_dir: &Path) -> String {
+/// Files were deleted, truncated or replaced by older copies.
+fn loss_step(data_dir: &Path, is_clustered: bool) -> String {
+    if is_clustered {
+        return damage_step(data_dir, true);
+    }
+    let dir = data_dir.display();
+    format!(
+        "nothing was changed; put the current files back, or see what is left with \
+         `sluicemq check-data {dir}` and give up the rest with `sluicemq accept-loss {dir}`"
+    )
+}
+
+/// What was stored does not read back. A member of a cluster that is restored from a copy has
+/// forgotten what it acknowledged, and its vote can make the others drop confirmed messages.
+pub(crate) fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
     let folder = data_dir.display();
+    if is_clustered {
+        return format!(
+            "nothing was changed; never restore a member of a cluster from a copy; save the \
+             messages of its classic queues, which no other node has, with \
+             `sluicemq check-data {folder} --salvage NEW-FOLDER`, move {folder} aside, and start \
+             with an empty directory while the other nodes run: this node then fetches \
+             definitions and quorum queues from them before it votes"
+        );
+    }
     format!(
         "nothing was changed; restore {folder} from a copy, or save the messages that can be read with \
          `sluicemq check-data {folder} --salvage NEW-FOLDER` and start in another folder with --data-dir DIR"
     )
 }
 
-fn storage_step(why: &StorageError, data_dir: &Path) -> String {
+fn storage_step(why: &StorageError, data_dir: &Path, is_clustered: bool) -> String {
     match why {
         StorageError::Locked { .. } => {
             "stop the other broker, or give this one its own folder with --data-dir DIR".to_owned()
@@ -182,7 +207,8 @@ fn storage_step(why: &StorageError, data_dir: &Path) -> String {
             "start the newer release, or choose another folder with --data-dir DIR".to_owned()
         }
         StorageError::OptionOutOfBounds { .. } => "correct the section `storage`".to_owned(),
-        _ => damage_step(data_dir),
+        StorageError::Lost(_) => loss_step(data_dir, is_clustered),
+        _ => damage_step(data_dir, is_clustered),
     }
 }
 
@@ -207,6 +233,7 @@ mod tests {
     fn open(why: impl Into<OpenError>) -> Failure {
         Failure::Open {
             data_dir: "data".into(),
+            is_clustered: false,
             why: why.into(),
         }
     }
@@ -272,6 +299,41 @@ mod tests {
              `sluicemq check-data data --salvage NEW-FOLDER` and start in another folder with \
              --data-dir DIR",
         );
+    }
+
+    fn lost() -> OpenError {
+        OpenError::Lost {
+            files: vec!["data/a is missing".to_owned()],
+        }
+    }
+
+    #[test]
+    fn a_lone_node_names_the_command_that_accepts_a_loss() {
+        check(
+            open(lost()),
+            70,
+            "`node.data_dir`: stored data is lost: data/a is missing; nothing was changed; put \
+             the current files back, or see what is left with `sluicemq check-data data` and give \
+             up the rest with `sluicemq accept-loss data`",
+        );
+    }
+
+    #[test]
+    fn a_member_of_a_cluster_is_told_to_start_empty_and_never_from_a_copy() {
+        let missing = OpenError::Storage(StorageError::Missing {
+            path: "data/checkpoints".into(),
+        });
+        for why in [lost(), missing, OpenError::OldMetadata { queue: 1 }] {
+            let failure = Failure::Open {
+                data_dir: "data".into(),
+                is_clustered: true,
+                why,
+            };
+            let text = failure.to_string();
+            assert!(text.contains("never restore a member"), "{text}");
+            assert!(text.contains("with an empty directory"), "{text}");
+            assert!(!text.contains("accept-loss"), "{text}");
+        }
     }
 
     #[test]

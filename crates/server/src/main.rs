@@ -2,6 +2,7 @@
 //!
 //! Nothing is decided here about messages, logins or storage; this crate only connects the parts.
 
+mod accept_loss;
 mod allocator;
 mod boot_definitions;
 mod check;
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
             Ok(())
         }
         Some(Task::ManPages { dir }) => shell_support::write_man_pages(dir),
+        Some(Task::AcceptLoss { dir }) => return accept_loss::run(dir),
         None => start(&options),
     };
     match done {

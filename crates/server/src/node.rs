@@ -124,8 +124,13 @@ async fn open(settings: &Settings, forget_others: bool) -> Result<Broker, Failur
         options.storage.journal_bytes_kept = 0;
     }
     let data_dir = options.data_dir.clone();
+    let is_clustered = options.cluster.is_some();
     let opened = Broker::open(options).await;
-    opened.map_err(|why| Failure::Open { data_dir, why })
+    opened.map_err(|why| Failure::Open {
+        data_dir,
+        is_clustered,
+        why,
+    })
 }
 
 /// Bound listeners that serve nobody yet.

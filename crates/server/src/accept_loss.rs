@@ -1,0 +1,48 @@
+//! `sluicemq accept-loss`: lets a lone node start again after data files were lost.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::ExitCode;
+
+use broker::{AcceptError, AcceptedLoss, StorageError};
+
+use crate::failure::{EXIT_USAGE, damage_step};
+
+pub(crate) fn run(dir: &Path) -> ExitCode {
+    match broker::accept_loss(dir) {
+        Ok(accepted) => {
+            // The work is done, whether or not anybody reads the output.
+            let _ = std::io::stdout().write_all(summary(&accepted).as_bytes());
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("sluicemq: {error}; {}", next_step(&error, dir));
+            ExitCode::from(EXIT_USAGE)
+        }
+    }
+}
+
+fn next_step(error: &AcceptError, dir: &Path) -> String {
+    match error {
+        AcceptError::Clustered => damage_step(dir, true),
+        AcceptError::Storage(StorageError::Locked { .. }) => "stop that broker first".to_owned(),
+        AcceptError::Storage(StorageError::Io { .. }) => {
+            "name the data directory of a broker, on a disk that this user can write".to_owned()
+        }
+        AcceptError::Storage(_) | AcceptError::Metadata => damage_step(dir, false),
+    }
+}
+
+fn summary(accepted: &AcceptedLoss) -> String {
+    if accepted.lost.is_empty() {
+        return "no file is lost; nothing was changed\n".to_owned();
+    }
+    let mut lines = Vec::new();
+    for lost in &accepted.lost {
+        lines.push(format!("accepted: {lost}"));
+    }
+    for path in &accepted.set_aside {
+        lines.push(format!("set aside: {}", path.display()));
+    }
+    lines.join("\n") + "\n"
+}
