@@ -2,6 +2,7 @@
 
 mod nesting;
 mod reload;
+mod stored_data;
 mod support;
 mod tasks;
 mod tls;

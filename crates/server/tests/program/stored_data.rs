@@ -1,0 +1,178 @@
+//! Data directories of release 0.1.0 open whole, and the loss of a file is noticed from then on.
+//!
+//! Both fixtures were written by that release with journal files of 1 MiB. They hold the vhost
+//! `shop`, the user `alice`, the policy `limit`, and the queues `quorum` and `classic` with 100 and
+//! 70 messages, of which the first five were acknowledged. In the cluster, `classic` is on node 1.
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::support::{Program, command, exchange_as, folder, refused};
+
+/// `alice:wonderland`, in base64.
+const ALICE: &str = "YWxpY2U6d29uZGVybGFuZA==";
+const MANAGEMENT: &str = "listeners.management=127.0.0.1:0";
+/// The cluster's metadata names these addresses, so the nodes dial them wherever they listen.
+const LINKS: [&str; 3] = [
+    "127.83.41.1:25699",
+    "127.83.41.2:25699",
+    "127.83.41.3:25699",
+];
+
+fn unpack(fixture: &str) -> TempDir {
+    let root = folder();
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.1.0");
+    let status = Command::new("tar")
+        .arg("-xzf")
+        .arg(fixtures.join(fixture))
+        .arg("-C")
+        .arg(root.path())
+        .status();
+    assert!(status.expect("tar can be run").success());
+    root
+}
+
+fn request(address: SocketAddr, method: &str, path: &str, body: &str) -> Value {
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    let (status, answer) = exchange_as(ALICE, &mut stream, method, path, body);
+    assert_eq!(status, 200, "{path}: {answer}");
+    serde_json::from_str(&answer).expect("the answer is JSON")
+}
+
+/// Asserts that the queue holds exactly these messages, and leaves them in it.
+fn assert_messages(address: SocketAddr, queue: &str, numbers: std::ops::Range<u32>) {
+    let path = format!("/api/queues/shop/{queue}/get");
+    let body = r#"{"count":200,"ackmode":"ack_requeue_true","encoding":"auto"}"#;
+    let answer = request(address, "POST", &path, body);
+    let messages = answer.as_array().expect("a list").iter();
+    let mut found: Vec<&str> = messages
+        .map(|message| message["payload"].as_str().expect("a text"))
+        .collect();
+    let filling = "x".repeat(20_000);
+    let mut expected: Vec<String> = numbers
+        .map(|number| format!("{queue}-{number}-{filling}"))
+        .collect();
+    found.sort_unstable();
+    expected.sort_unstable();
+    assert!(found == expected, "{queue}: {} messages", found.len());
+}
+
+fn assert_whole(address: SocketAddr) {
+    let policy = request(address, "GET", "/api/policies/shop/limit", "");
+    assert_eq!(policy["definition"]["max-length"], 1000);
+    assert_messages(address, "quorum", 5..100);
+    assert_messages(address, "classic", 5..70);
+}
+
+fn stop(programs: Vec<Program>) {
+    for program in &programs {
+        program.signal(Signal::TERM);
+    }
+    for program in programs {
+        let (status, log) = program.end();
+        assert_eq!(status.code(), Some(0), "{log}");
+    }
+}
+
+/// Runs `check-data` or `accept-loss`; returns the exit code and all output.
+fn run_task(task: &str, dir: &Path) -> (Option<i32>, String) {
+    let output = command(dir, &[task]).arg(dir).output().expect("it runs");
+    let text = [output.stdout, output.stderr].concat();
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&text).into_owned(),
+    )
+}
+
+#[test]
+fn a_lone_node_opens_whole_and_then_refuses_to_start_without_a_segment() {
+    let root = unpack("lone-node.tar.gz");
+    let dir = root.path().join("lone");
+    let node = || command(&dir, &["--set", MANAGEMENT]);
+    let (code, report) = run_task("check-data", &dir);
+    assert_eq!(code, Some(0), "{report}");
+    let mut program = Program::start(node());
+    assert_whole(program.listens("management"));
+    stop(vec![program]);
+
+    // It holds the messages 0 to 12 of `classic`.
+    let segment = dir.join("segments/0000000000000001-00000001.segment");
+    fs::remove_file(&segment).expect("it is there");
+    let loss = format!(
+        "{} is missing (affected: queue 'classic' in vhost 'shop')",
+        segment.display()
+    );
+    let (code, log) = refused(node());
+    assert_eq!(code, Some(70), "{log}");
+    let accept = format!("`sluicemq accept-loss {}`", dir.display());
+    assert!(log.contains(&loss) && log.contains(&accept), "{log}");
+    for (task, expected) in [("check-data", 1), ("accept-loss", 0)] {
+        let (code, output) = run_task(task, &dir);
+        assert_eq!(code, Some(expected), "{output}");
+        assert!(output.contains(&loss), "{output}");
+    }
+
+    let mut program = Program::start(node());
+    let address = program.listens("management");
+    assert_messages(address, "quorum", 5..100);
+    assert_messages(address, "classic", 13..70);
+}
+
+fn member(root: &Path, node: usize) -> Command {
+    let [one, two, three] = LINKS;
+    let settings = [
+        MANAGEMENT.to_owned(),
+        format!("cluster.nodes=1@{one},2@{two},3@{three}"),
+        format!("cluster.node={node}"),
+        format!("listeners.cluster={}", LINKS[node - 1]),
+        "cluster.secret=known to all three nodes".to_owned(),
+    ];
+    let options: Vec<&str> = settings
+        .iter()
+        .flat_map(|setting| ["--set", setting.as_str()])
+        .collect();
+    command(&root.join(format!("node-{node}")), &options)
+}
+
+/// Starts the three nodes, asserts that everything is there, and stops them.
+fn run_cluster(root: &Path) {
+    let mut programs: Vec<Program> = (1..=3)
+        .map(|node| Program::start(member(root, node)))
+        .collect();
+    let addresses: Vec<SocketAddr> = programs
+        .iter_mut()
+        .map(|program| program.listens("management"))
+        .collect();
+    assert_whole(addresses[0]);
+    stop(programs);
+}
+
+#[test]
+fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_starts_only_empty() {
+    for address in LINKS {
+        if let Err(error) = TcpListener::bind(address) {
+            println!("SKIPPED: the cluster of release 0.1.0: cannot listen on {address}: {error}");
+            return;
+        }
+    }
+    let root = unpack("three-nodes.tar.gz");
+    run_cluster(root.path());
+
+    let dir = root.path().join("node-2");
+    fs::remove_file(dir.join("segments/0000000000000000-00000001.segment")).expect("it is there");
+    let (code, log) = refused(member(root.path(), 2));
+    assert_eq!(code, Some(70), "{log}");
+    assert!(log.contains("queue 'quorum' in vhost 'shop'"), "{log}");
+    assert!(log.contains("never restore a member"), "{log}");
+    let (code, output) = run_task("accept-loss", &dir);
+    assert_eq!(code, Some(64), "{output}");
+
+    fs::rename(&dir, root.path().join("damaged")).expect("it can be moved");
+    run_cluster(root.path());
+}
