@@ -1,21 +1,18 @@
 //! The formats on disk, held fast: the same work writes the same bytes as the release that made the fixture,
 //! and the fixture can be read.
 //!
-//! A fixture is kept for ever. For a new format: `BLESS=1 cargo test -p sluicemq-storage --test fixture` after
+//! A fixture is kept for ever. For a new format: `BLESS=1 cargo test -p sluicemq-storage --test suite fixture::` after
 //! raising `FIXTURE`, and keep reading the older ones.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::support::disk::{SimulatedDisk, Unsynced};
+use crate::support::running::Running;
+use crate::support::shelf::{Command, STREAM, Shelf, encode, model};
+use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Options, Storage, StorageError, StoreId};
-use support::disk::{SimulatedDisk, Unsynced};
-use support::running::Running;
-use support::shelf::{Command, STREAM, Shelf, encode, model};
-use support::{Dice, wait_until};
 
 const FIXTURE: &str = "v3";
 /// Before journal files became segments, and before there was a manifest.

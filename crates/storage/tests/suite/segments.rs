@@ -1,18 +1,15 @@
 //! Segments by themselves: what is appended is read back, found again, and goes when nothing in it lives.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::support::Dice;
+use crate::support::disk::{SimulatedDisk, Unsynced};
+use crate::support::wait_until;
 use bytes::Bytes;
 use storage::{
     Item, Location, Options, RecoveredItem, SegmentStore, Storage, StorageError, StoreId,
 };
-use support::Dice;
-use support::disk::{SimulatedDisk, Unsynced};
-use support::wait_until;
 
 const STORE: StoreId = StoreId(5);
 
@@ -209,7 +206,7 @@ fn a_segment_goes_when_nothing_in_it_lives_and_not_before() {
     let (storage, recovery) =
         Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
     let (shelf, replayed, _) =
-        support::shelf::Shelf::recover(storage.segments(), recovery, None).unwrap();
+        crate::support::shelf::Shelf::recover(storage.segments(), recovery, None).unwrap();
     storage.start::<Bytes>(replayed, shelf.clone()).unwrap();
     storage.attach(shelf).unwrap();
     let segments = storage.segments();

@@ -1,15 +1,12 @@
 //! Full journal files that are kept for a while before they are flushed: what dies meanwhile is never
 //! copied, and nothing waits for room because of it.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::sync::Arc;
 
+use crate::support::shelf::{Command, STREAM, Shelf, encode};
+use crate::support::wait_until;
 use bytes::Bytes;
 use storage::{Journal, Options, Storage, StoreId};
-use support::shelf::{Command, STREAM, Shelf, encode};
-use support::wait_until;
 
 const STORE: StoreId = StoreId(1);
 const BODY_BYTES: u64 = 1_000;

@@ -1,14 +1,11 @@
 //! Checkpoints by themselves: all or none of a set, the last one wins, the file stays small.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::support::Dice;
+use crate::support::disk::{SimulatedDisk, Unsynced};
 use storage::{Options, Storage, StorageError, StoreId};
-use support::Dice;
-use support::disk::{SimulatedDisk, Unsynced};
 
 fn options() -> Options {
     Options {

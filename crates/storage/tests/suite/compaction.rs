@@ -1,23 +1,20 @@
 //! Segments that are mostly dead are compacted; what is paged out leaves memory and comes back.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::support::disk::SimulatedDisk;
+use crate::support::running::{DIR, Running};
+use crate::support::shelf::{Command, Contents};
+use crate::support::sink::Collected;
+use crate::support::wait_until;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{
     FileId, FlushSink, Flushed, LiveItem, Location, Options, Owner, Poisoned, Storage,
     StorageError, StoreId, StreamId, Tier,
 };
-use support::disk::SimulatedDisk;
-use support::running::{DIR, Running};
-use support::shelf::{Command, Contents};
-use support::sink::Collected;
-use support::wait_until;
 
 const STORE: StoreId = StoreId(1);
 

@@ -1,20 +1,17 @@
 //! A check of a data directory changes nothing, names what is damaged, and shows all the rest.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::support::disk::SimulatedDisk;
+use crate::support::running::Running;
+use crate::support::shelf::{Command, STREAM, Shelf, encode};
+use crate::support::wait_until;
 use bytes::Bytes;
 use storage::{
     Checked, Disk, FileId, Found, LossKind, Options, Repair, Storage, StorageError, StoreId,
     accept_loss_on, check_on,
 };
-use support::disk::SimulatedDisk;
-use support::running::Running;
-use support::shelf::{Command, STREAM, Shelf, encode};
-use support::wait_until;
 
 const DIR: &str = "/data";
 const SEGMENT: &str = "/data/segments/0000000000000001-00000001.segment";

@@ -1,19 +1,16 @@
 //! The journal by itself: order, markers, torn tails and damage, failures, bounds.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::support::disk::{SimulatedDisk, Unsynced};
+use crate::support::sink::Collected;
+use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{
     AppendError, Journal, Options, Replayed, ReplayedRecord, Storage, StorageError, StreamId,
 };
-use support::disk::{SimulatedDisk, Unsynced};
-use support::sink::Collected;
-use support::{Dice, wait_until};
 
 const STREAM: StreamId = StreamId(1);
 const FIRST_FILE: &str = "0000000000000001.journal";

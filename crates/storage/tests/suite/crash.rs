@@ -1,18 +1,15 @@
 //! Kills at chosen points. Random ones, and every other fault of a disk, are in `faults`.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::support::disk::{SimulatedDisk, Unsynced};
+use crate::support::history::History;
+use crate::support::running::{DIR, Running};
+use crate::support::shelf::{Command, STREAM, Shelf, encode, model};
+use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Options, Storage, StoreId, check_on};
-use support::disk::{SimulatedDisk, Unsynced};
-use support::history::History;
-use support::running::{DIR, Running};
-use support::shelf::{Command, STREAM, Shelf, encode, model};
-use support::{Dice, wait_until};
 
 /// Small enough that files fill, seal, recycle and rewrite all the time.
 fn options() -> Options {

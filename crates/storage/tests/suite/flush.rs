@@ -1,22 +1,19 @@
 //! From the journal to the segments: what lives is moved, the file is recycled, and nothing stuck holds
 //! more than itself.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::support::disk::SimulatedDisk;
+use crate::support::shelf::{Command, Contents, STREAM, Shelf, encode};
+use crate::support::sink::Collected;
+use crate::support::wait_until;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{
     FileId, LiveItem, Location, Options, Owner, Storage, StorageError, StoreId, StreamId, Tier,
 };
-use support::disk::SimulatedDisk;
-use support::shelf::{Command, Contents, STREAM, Shelf, encode};
-use support::sink::Collected;
-use support::wait_until;
 
 const STORE: StoreId = StoreId(1);
 

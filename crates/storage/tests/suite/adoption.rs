@@ -1,16 +1,13 @@
 //! A full journal file that is mostly alive and belongs to one store becomes a segment as it is.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 
+use crate::support::disk::{SimulatedDisk, Unsynced};
+use crate::support::running::{DIR, Running};
+use crate::support::shelf::{Command, Contents};
+use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Found, Options, StorageError, StoreId, check_on};
-use support::disk::{SimulatedDisk, Unsynced};
-use support::running::{DIR, Running};
-use support::shelf::{Command, Contents};
-use support::{Dice, wait_until};
 
 const STORE: StoreId = StoreId(1);
 const ADOPTED: &str = "0000000000000001-00000001.segment";

@@ -1,17 +1,14 @@
 //! A full disk is no failure: what is to be stored waits, and goes on by itself once there is room.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::support::disk::SimulatedDisk;
+use crate::support::running::Running;
+use crate::support::shelf::{Command, STREAM, Shelf, encode, model};
+use crate::support::wait_until;
 use bytes::Bytes;
 use storage::{Options, Storage, StoreId};
-use support::disk::SimulatedDisk;
-use support::running::Running;
-use support::shelf::{Command, STREAM, Shelf, encode, model};
-use support::wait_until;
 
 fn options() -> Options {
     Options {

@@ -1,0 +1,16 @@
+//! Tests of the storage through its public API. They share one binary, which links faster than one per file.
+#![allow(clippy::unwrap_used)]
+
+mod adoption;
+mod check;
+mod checkpoints;
+mod compaction;
+mod crash;
+mod fixture;
+mod flush;
+mod full_disk;
+mod journal;
+mod kept;
+mod segments;
+#[path = "../support/mod.rs"]
+mod support;
