@@ -81,7 +81,7 @@ resources:
 
 # How long a stopping pod keeps serving while Services stop sending it new connections.
 preStopSeconds: 5
-# How long a stopping pod then waits while a quorum queue needs it for a majority. 0 disables the
+# How long a stopping pod then waits while the other nodes need it for a majority. 0 disables the
 # wait. The pod's grace period is this plus terminationGracePeriodSeconds.
 quorumWaitSeconds: 300
 # Time for preStopSeconds and for the broker to transfer leadership and close its connections.

@@ -29,26 +29,12 @@ The preStop script.
 The sleep lets Services stop routing new clients to the pod. The quorum check comes last, so that
 it also sees a pod that began to stop shortly before this one.
 
-`await_online_quorum_plus_one` gives up after two minutes, so the script repeats it. The script
-ends early if the broker's HTTP API does not answer, as during a start. Kubernetes reports a failed
-hook as a FailedPreStopHook event and then sends SIGTERM.
+The check fails when its time is up, or at once if the broker's HTTP API is not open, as during a
+start. Kubernetes reports that as a FailedPreStopHook event and then sends SIGTERM.
 */}}
 {{- define "sluicemq.preStop" -}}
-{{- $wait := int (include "sluicemq.quorumWaitSeconds" .) -}}
 sleep {{ include "sluicemq.text" .Values.preStopSeconds | default "0" }}
-{{- if $wait }}
-left={{ $wait }}
-deadline=$(($(date +%s) + left))
-while [ "$left" -gt 0 ]; do
-  timeout "$left" rabbitmq-upgrade await_online_quorum_plus_one && exit 0
-  if ! sluicectl --timeout 3 whoami >/dev/null; then
-    echo "stopping without the quorum check: the broker's HTTP API cannot be queried" >&2
-    exit 1
-  fi
-  sleep 1
-  left=$((deadline - $(date +%s)))
-done
-echo "stopping after quorumWaitSeconds ({{ $wait }}) although quorum queues still need this node; check the other pods" >&2
-exit 1
+{{- with int (include "sluicemq.quorumWaitSeconds" .) }}
+exec rabbitmq-upgrade await_online_quorum_plus_one --timeout {{ . }}
 {{- end }}
 {{- end -}}
