@@ -52,6 +52,7 @@ def _write_files(contents: Contents, tree: Path, changelog: bytes) -> None:
     share = tree / "usr/share"
     (share / "zsh/site-functions").rename(share / "zsh/vendor-completions")
     write(share / "doc/sluicemq/copyright", (TEMPLATES / "copyright").read_bytes())
+    write(share / "lintian/overrides/sluicemq", (TEMPLATES / "lintian-overrides").read_bytes())
     write(share / "doc/sluicemq/changelog", changelog)
     for path in [share / "doc/sluicemq/changelog", *share.glob("man/man1/*")]:
         write(path.with_name(f"{path.name}.gz"), gzip.compress(path.read_bytes(), mtime=0))
