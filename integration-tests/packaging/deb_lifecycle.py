@@ -93,7 +93,8 @@ class System:
         return all(os.path.lexists(self.path(path)) for path in paths)
 
     def run(self, *command):
-        return run("chroot", self.root, *command, env={"PATH": SYSTEM_PATH, "LC_ALL": "C"})
+        environment = {"PATH": SYSTEM_PATH, "HOME": "/run", "LC_ALL": "C"}
+        return run("chroot", self.root, *command, env=environment)
 
     def dpkg(self, *arguments):
         """Runs dpkg and returns the actions that it requested for the service."""
