@@ -205,7 +205,8 @@ limits:
   # Largest message body, up to 512MiB. A larger one closes the publisher's channel.
   max_message_size: 16MiB
   # Connections to this node, 1 to 1000000. Further ones are closed as soon as they are accepted.
-  # Each needs a file descriptor, so the system's limit (ulimit -n) must be higher.
+  # Each needs a file descriptor. If the open files limit (ulimit -n), less a reserve, allows
+  # fewer, that number applies and a warning is logged.
   max_connections: 65536
   # Time that a client has to log in. A longer one lets unauthenticated clients hold more sockets.
   handshake_timeout: 10s
