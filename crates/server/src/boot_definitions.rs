@@ -131,7 +131,7 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
                 line: error.line(),
                 column: error.column(),
             };
-            let why = error.to_string();
+            let why = settings::parse_error_text(&error);
             SettingsError::at(path, place, Problem::Refused { why })
         })?
     } else {
