@@ -65,6 +65,8 @@ pub(crate) enum Task {
     /// Write the manual pages to a directory.
     ManPages {
         /// Directory for the pages; created if it does not exist.
+        dir: PathBuf,
+    },
     /// Lets a stopped node without a cluster start again after data files were lost. The messages
     /// in those files are given up; check-data shows which queues are affected.
     AcceptLoss {
