@@ -70,12 +70,16 @@ fn the_storage_waits_for_a_descriptor_instead_of_failing() {
             ..getrlimit(Resource::Nofile)
         };
         let before = prlimit(pid, Resource::Nofile, none_left).unwrap();
-        let publishing = std::thread::spawn(move || publish_confirmed(&channel));
-        expect_soon("whether the shortage is logged", &true, || {
-            broker.stderr_tail().contains("out of file descriptors")
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                expect_soon("whether the shortage is logged", &true, || {
+                    broker.stderr_tail().contains("out of file descriptors")
+                });
+                prlimit(pid, Resource::Nofile, before).unwrap();
+            });
+            publish_confirmed(&channel);
         });
-        prlimit(pid, Resource::Nofile, before).unwrap();
-        publishing.join().unwrap();
+        drop(channel);
         expect_all_after_restart(broker);
     });
 }

@@ -2,8 +2,8 @@
 //! Looks at a broker of its own through sockets, processes and the size of its data directory.
 
 mod crash;
-mod descriptors;
 mod deleted_vhost;
+mod descriptors;
 mod flood;
 mod interrupted;
 mod load;
