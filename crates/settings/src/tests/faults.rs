@@ -99,7 +99,7 @@ fn text_that_is_no_yaml_names_line_and_column() {
     );
     check(
         &"[".repeat(500),
-        "broker.yaml:1:129: not valid YAML: recursion limit exceeded",
+        "broker.yaml:1:129: not valid YAML: a value is nested deeper than the limit of 100 levels; use a flatter structure",
     );
 }
 
