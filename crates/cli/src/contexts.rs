@@ -49,7 +49,10 @@ pub(crate) struct Contexts {
 impl Contexts {
     /// Reads the file; none is an empty one.
     pub(crate) fn load() -> Result<Self> {
-        let path = path()?;
+        // Services and monitoring agents often run without `HOME`.
+        let Ok(path) = path() else {
+            return Ok(Self::default());
+        };
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {

@@ -27,6 +27,9 @@ pub(crate) struct Caller {
     pub(crate) tags: Vec<Box<str>>,
     /// Whether the request carried the operator key, which permits everything.
     pub(crate) is_operator: bool,
+    /// Whether `user` is only a label for the key's holder, and not the broker user of that name.
+    #[serde(default)]
+    is_anonymous: bool,
 }
 
 const ADMINISTRATOR: &str = "administrator";
@@ -41,7 +44,13 @@ impl Caller {
             user: UserName::new("operator"),
             tags: vec![ADMINISTRATOR.into()],
             is_operator: true,
+            is_anonymous: true,
         }
+    }
+
+    /// The broker user that the request runs as, who is granted access to the vhosts that it creates.
+    pub(crate) fn broker_user(&self) -> Option<&UserName> {
+        (!self.is_anonymous).then_some(&self.user)
     }
 
     fn has_any(&self, tags: &[&str]) -> bool {
@@ -223,6 +232,7 @@ fn operator(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAddr) -> 
         user: UserName::new(user),
         tags,
         is_operator: true,
+        is_anonymous: false,
     };
     match named.is_administrator() {
         true => named,
@@ -247,6 +257,7 @@ pub(crate) async fn check_login(
                 user: UserName::new(user),
                 tags,
                 is_operator: false,
+                is_anonymous: false,
             })
         }
         AuthOutcome::Refused(why) => {

@@ -22,6 +22,31 @@ fn every_verb_works_after_the_default_user_is_deleted() {
 }
 
 #[test]
+fn a_vhost_that_the_operator_creates_is_granted_to_no_user() {
+    let stage = Stage::set();
+    stage.run("delete_user guest").ok();
+    stage.run("add_vhost first").ok();
+    stage.run("add_user operator secret").ok();
+    stage.run("add_vhost second").ok();
+    std::fs::write(
+        stage.folder().join("d.json"),
+        r#"{"vhosts":[{"name":"third"}]}"#,
+    )
+    .expect("a file");
+    stage.run("import_definitions d.json").ok();
+    assert_eq!(stage.run("list_user_permissions -s operator").ok(), "");
+}
+
+#[test]
+fn no_home_directory_is_needed() {
+    let stage = Stage::set();
+    let mut command = stage.command();
+    let url = format!("http://{}", stage.api);
+    command.env_clear().args(["--url", &url, "whoami"]);
+    Ran::of(command.output().expect("the program")).ok();
+}
+
+#[test]
 fn events_are_followed_after_the_default_user_is_deleted() {
     let stage = Stage::set();
     stage.run("delete_user guest").ok();

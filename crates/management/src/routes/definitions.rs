@@ -107,7 +107,10 @@ async fn import(
     let changes = {
         let metadata = api.broker().metadata();
         let changes = definitions.changes(&metadata)?;
-        with_access_for(&caller.user, changes, |vhost| metadata.vhost(vhost).is_ok())
+        match caller.broker_user() {
+            Some(user) => with_access_for(user, changes, |vhost| metadata.vhost(vhost).is_ok()),
+            None => changes,
+        }
     };
     apply(&api, changes).await
 }

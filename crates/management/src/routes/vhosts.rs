@@ -123,10 +123,10 @@ async fn put(
         })
         .await?;
     // rabbitmq: who creates a vhost over HTTP may use it
-    if outcome.created() {
+    if let Some(user) = caller.broker_user().filter(|_| outcome.created()) {
         let everything = || Box::from(".*");
         api.apply(MetadataChange::SetPermission {
-            user: caller.user,
+            user: user.clone(),
             vhost,
             configure: everything(),
             write: everything(),
