@@ -14,8 +14,16 @@ compile_error!("SluiceMQ needs a Unix system; on Windows, use the container imag
 
 mod limits;
 #[cfg(all(target_os = "linux", any(test, not(feature = "portable"))))]
+#[cfg_attr(
+    test,
+    allow(unreachable_pub, reason = "tests compile both implementations")
+)]
 mod linux;
 #[cfg(any(test, feature = "portable", not(target_os = "linux")))]
+#[cfg_attr(
+    test,
+    allow(unreachable_pub, reason = "tests compile both implementations")
+)]
 mod portable;
 #[cfg(test)]
 mod tests;
