@@ -13,6 +13,7 @@ mod handing_over;
 mod history;
 mod holds;
 mod homes;
+mod identity;
 mod in_hand;
 mod invariants;
 mod link_security;

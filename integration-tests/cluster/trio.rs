@@ -169,6 +169,15 @@ impl Trio {
         });
     }
 
+    /// Exchanges the data directories of two nodes that have ended.
+    pub(crate) fn swap_disks(&mut self, numbers: [usize; 2]) {
+        let nodes = self
+            .nodes
+            .get_disjoint_mut(numbers.map(|number| number - 1));
+        let [one, other] = nodes.expect("Two different nodes.");
+        one.swap_disk(other);
+    }
+
     pub(crate) fn node(&self, number: u64) -> &BrokerProcess {
         &self.nodes[number as usize - 1]
     }

@@ -217,6 +217,10 @@ impl BrokerProcess {
     }
 
     fn command(&self) -> Command {
+        self.command_in(self.data_dir.path())
+    }
+
+    fn command_in(&self, data_dir: &Path) -> Command {
         let mut command = match self.launcher.split_first() {
             None => Command::new(binary()),
             Some((program, arguments)) => {
@@ -225,7 +229,7 @@ impl BrokerProcess {
                 command
             }
         };
-        command.arg("--data-dir").arg(self.data_dir.path());
+        command.arg("--data-dir").arg(data_dir);
         if let Some(config) = &self.config {
             command.arg("--config").arg(config);
         }
@@ -355,6 +359,36 @@ impl BrokerProcess {
         );
         let data_dir = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
         self.data_dir = data_dir.expect("The temporary folder must take a data directory.");
+    }
+
+    /// Exchanges the data directories of two brokers that have ended.
+    pub fn swap_disk(&mut self, other: &mut BrokerProcess) {
+        assert!(self.running.is_none() && other.running.is_none());
+        std::mem::swap(&mut self.data_dir, &mut other.data_dir);
+    }
+
+    /// Starts another process with these settings and further options, and kills it once its log
+    /// holds `words`. It must not have become ready. `data_dir` replaces this broker's own.
+    #[track_caller]
+    pub fn expect_unready_start(&self, data_dir: Option<&Path>, options: &[&str], words: &str) {
+        let log = BrokerLog::new();
+        let mut command = self.command_in(data_dir.unwrap_or(self.data_dir.path()));
+        let command = command.args(options).stderr(log.writer());
+        let mut child = command.spawn().expect("The broker's binary must start.");
+        let deadline = Instant::now() + READY_WITHIN;
+        let is_ready = |text: &str| text.lines().any(|line| line.starts_with("ready "));
+        let text = loop {
+            let text = log.since(0);
+            if text.contains(words) || is_ready(&text) || Instant::now() > deadline {
+                break text;
+            }
+            std::thread::sleep(READY_LOOK_AGAIN);
+        };
+        end(&mut child);
+        assert!(
+            text.contains(words) && !is_ready(&text),
+            "expected {words:?}; came:\n{text}"
+        );
     }
 
     /// Waits for a process that was asked to end.

@@ -24,6 +24,7 @@ use crate::outbox;
 use crate::queue::Lane;
 use crate::recovery;
 use crate::session::{Session, SessionOptions, SessionShared};
+use crate::startup::Startup;
 use crate::timers;
 
 /// How often ends of messages are written that found no publish to ride along with.
@@ -61,16 +62,30 @@ impl Broker {
     /// # Errors
     /// The directory cannot be made, is in use by another broker, or does not read back.
     pub async fn open(options: BrokerOptions) -> Result<Self, OpenError> {
+        Self::open_observed(options, &Startup::default()).await
+    }
+
+    /// As [`Broker::open`]; meanwhile `startup` describes what the node is waiting for.
+    ///
+    /// # Errors
+    /// As [`Broker::open`].
+    pub async fn open_observed(
+        options: BrokerOptions,
+        startup: &Startup,
+    ) -> Result<Self, OpenError> {
         let opening = tokio::task::spawn_blocking(move || Self::open_blocking(options));
         let broker = match opening.await {
             Ok(opened) => opened?,
             Err(error) => return Err(OpenError::Thread(std::io::Error::other(error))),
         };
+        startup.recovered(&broker.node);
         // What does not outlive a restart goes by a logged change, so that later changes meet the
         // same state when they are replayed.
         broker.drop_transient().await;
         let node = &broker.node;
         if let Some(replication) = &node.replication {
+            // Before the first confirm, so that no other history can replace this one afterwards.
+            replication.agree_on_cluster_id(node).await;
             replication.await_groups().await;
             replication.has_started();
         }

@@ -76,6 +76,19 @@ pub enum OpenError {
          start this node with an empty directory, and import definitions"
     )]
     NotClustered,
+    /// The data is another node's.
+    #[error(
+        "the data directory belongs to node {stored} of its cluster, but `cluster.node` is {configured}"
+    )]
+    OtherNode {
+        /// The number in the data directory.
+        stored: u64,
+        /// The number in the configuration.
+        configured: u64,
+    },
+    /// The cluster id cannot be stored.
+    #[error(transparent)]
+    Identity(#[from] cluster::IdentityError),
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),

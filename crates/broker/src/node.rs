@@ -103,7 +103,10 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(me: Weak<Node>, options: BrokerOptions, storage: Storage) -> Self {
         let flow = Flow::new(options.flow, options.levers.clone());
-        let replication = options.cluster.clone().map(Replication::new);
+        let replication = options
+            .cluster
+            .clone()
+            .map(|cluster| Replication::new(cluster, &options.data_dir));
         let asker = options.cluster.as_ref().map(|cluster| cluster.node);
         let metadata = MetadataStore::new(options.fresh_metadata(), me.clone(), asker);
         // Numbers are unique in the cluster: the upper bits are the node's.
@@ -226,7 +229,9 @@ impl Node {
                         self.remove_queue(store);
                     }
                 }
-                MetadataEvent::NodeJoined { .. } | MetadataEvent::NodeForgotten { .. } => {
+                MetadataEvent::NodeJoined { .. }
+                | MetadataEvent::NodeForgotten { .. }
+                | MetadataEvent::ClusterIdAssigned => {
                     if let Some(replication) = &self.replication {
                         replication.refresh_nodes(self);
                     }

@@ -75,7 +75,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     let control = recovery.checkpoint(control_store(METADATA_STREAM))?;
     match &node.replication {
         None if control.is_some() => return Err(OpenError::Clustered),
-        Some(replication) => replication.prepare(&recovery, node.options.groups)?,
+        Some(replication) => replication.prepare(&recovery, &node.options)?,
         None => {}
     }
     let has_metadata = checkpoint.is_some();

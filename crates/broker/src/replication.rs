@@ -5,6 +5,7 @@
 //! node reach queues that are led elsewhere is in `calls` and `attachment`, and the other side of it in
 //! `inward`.
 
+mod address_book;
 mod aftermath;
 mod alarms;
 mod attachment;
@@ -16,8 +17,10 @@ pub(crate) mod enquiry;
 mod errands;
 mod figures;
 mod group_size;
+mod identity;
 mod install;
 mod inward;
+mod json_file;
 mod known;
 mod leases;
 pub(crate) mod members;
@@ -34,6 +37,7 @@ mod withheld;
 pub(crate) use self::settled::LastSettles;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -41,8 +45,8 @@ use std::time::Duration;
 use broker_core::metadata::QueueId;
 use broker_core::queue::ConsumerId;
 use cluster::{
-    Beginning, JournalDisk, Links, LogFault, LogNotes, NodeId, RaftGroup, RaftTimes, ReplayedLog,
-    Secret, TcpOptions, TcpTransport,
+    Beginning, JournalDisk, Links, LogFault, LogNotes, NodeId, NodeIdentity, RaftGroup, RaftTimes,
+    ReplayedLog, Secret, TcpOptions, TcpTransport,
 };
 use parking_lot::Mutex;
 use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
@@ -59,6 +63,7 @@ use crate::groups::LOCAL_LANE;
 use crate::ledger::Checkpoint;
 use crate::metadata_store::MetadataMachine;
 use crate::node::Node;
+use crate::options::BrokerOptions;
 use crate::queue::{Lane, Queue};
 
 /// Another node, or this one.
@@ -151,6 +156,8 @@ pub(crate) struct Replication {
     hearsay: figures::Hearsay,
     unanswered: roll_call::Unanswered,
     nodes: roster::Nodes,
+    address_book: address_book::AddressBook,
+    identity: OnceLock<Arc<NodeIdentity>>,
     informant: OnceLock<Arc<dyn enquiry::Informant>>,
     /// When the others were told last what tenants have open here.
     tenants_told: Mutex<Option<Instant>>,
@@ -176,10 +183,12 @@ pub(crate) fn stream_of_control(store: StoreId) -> Option<StreamId> {
 
 impl Replication {
     /// To be called within a runtime.
-    pub(crate) fn new(options: ClusterOptions) -> Self {
+    pub(crate) fn new(options: ClusterOptions, data_dir: &Path) -> Self {
         let nodes = roster::Nodes::of(&options.members, options.alone);
         Self {
             nodes,
+            address_book: address_book::AddressBook::load(data_dir),
+            identity: OnceLock::new(),
             informant: OnceLock::new(),
             tenants_told: Mutex::default(),
             links: Links::new(NodeId(options.node)),
@@ -250,9 +259,26 @@ impl Replication {
         self.nodes.all()
     }
 
-    /// Reads the groups' saved states, before the journal is replayed.
-    pub(crate) fn prepare(&self, recovery: &Recovery, groups: u32) -> Result<(), OpenError> {
-        let streams = (1..=groups).map(stream_of).chain([METADATA_STREAM]);
+    /// The other nodes of the cluster to which there is no link.
+    pub(crate) fn unreachable_nodes(&self) -> BTreeSet<NodeId> {
+        let voters = self
+            .metadata()
+            .map(|group| cluster::ReplicaGroup::status(&**group).members);
+        let nodes = voters.into_iter().flatten().chain(self.nodes.numbers());
+        nodes
+            .filter(|node| *node != self.me() && !self.links.is_up(*node))
+            .collect()
+    }
+
+    /// Reads the node's identity and the groups' saved states, before the journal is replayed.
+    pub(crate) fn prepare(
+        &self,
+        recovery: &Recovery,
+        options: &BrokerOptions,
+    ) -> Result<(), OpenError> {
+        let identity = identity::load(&options.data_dir, self.options.node)?;
+        self.identity.get_or_init(|| identity);
+        let streams = (1..=options.groups).map(stream_of).chain([METADATA_STREAM]);
         let mut logs = self.logs.lock();
         for stream in streams {
             let saved = recovery.checkpoint(control_store(stream))?;
@@ -318,7 +344,14 @@ impl Replication {
         if options.alone {
             // It has most likely filled up while the majority was missing.
             journal.overdraw_once();
+            self.identity().start_new_cluster()?;
         }
+        let last_index = self
+            .logs
+            .lock()
+            .get(&METADATA_STREAM)
+            .map(ReplayedLog::last_index);
+        self.identity().set_blank(last_index == Some(0));
         let listener = options.listener.try_clone().map_err(OpenError::Thread)?;
         listener.set_nonblocking(true).map_err(OpenError::Thread)?;
         runtime.block_on(async {
@@ -331,6 +364,7 @@ impl Replication {
                     .map(|member| (NodeId(member.node), member.address))
                     .collect(),
                 secret: options.secret.clone(),
+                identity: self.identity().clone(),
                 security: options.security.clone(),
             };
             let service: std::sync::Weak<Node> = node.me.clone();
@@ -516,6 +550,7 @@ impl Replication {
 
     /// A change that this node has asked for since its start is applied, and so are all before it.
     pub(crate) fn has_started(&self) {
+        self.identity().set_blank(false);
         self.is_starting.store(false, Ordering::Release);
     }
 

@@ -19,8 +19,9 @@ pub use group::{
     ReplicaGroup, Role,
 };
 pub use links::{
-    Acquaintance, CallNumbers, LinkError, LinkSecurity, LinkStream, Links, Secret, Securing,
-    Service, Skill, TcpOptions, TcpTransport, Transport, Unreachable,
+    Acquaintance, CallNumbers, IdentityError, LinkError, LinkSecurity, LinkStream, Links,
+    NodeIdentity, Secret, Securing, Service, Skill, StoreIdentity, StoredIdentity, TcpOptions,
+    TcpTransport, Transport, UniqueId, Unreachable,
 };
 pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
 pub use raft::{

@@ -5,7 +5,9 @@
 
 mod frame;
 mod handshake;
+mod identity;
 mod incoming;
+mod introduction;
 mod numbers;
 mod relay;
 mod security;
@@ -26,6 +28,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::frame::{Frame, Kind};
 pub use self::handshake::{Secret, Skill};
+pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::numbers::CallNumbers;
 pub use self::security::{LinkSecurity, LinkStream, Securing};
 pub use self::tcp::{LinkError, TcpOptions, TcpTransport};

@@ -24,6 +24,7 @@ mod routes;
 mod segments;
 mod server;
 mod show;
+mod starting;
 mod state;
 mod statistics;
 mod time;

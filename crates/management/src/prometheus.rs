@@ -21,7 +21,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{self, MethodRouter};
+use axum::routing::MethodRouter;
 use fancy_regex::Regex;
 
 use crate::apart::apart;
@@ -43,15 +43,6 @@ pub(crate) fn paths(state: Api) -> Router {
         .route("/healthz/ready", get(ready).into_router())
         .fallback(async || ApiError::ObjectNotFound)
         .with_state(state)
-}
-
-/// The same listener before there is a broker: a probe must not end a node that recovers, or that waits for a
-/// majority of its cluster.
-pub(crate) fn paths_while_starting() -> Router {
-    let starting = "the node starts: it recovers, or waits for a majority of its cluster\n";
-    Router::new()
-        .route("/healthz/live", routing::get(live))
-        .fallback(async move || (StatusCode::SERVICE_UNAVAILABLE, starting))
 }
 
 // rabbitmq: HEAD is answered without looking

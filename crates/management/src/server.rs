@@ -8,7 +8,7 @@ use auth::Authenticator;
 use axum::ServiceExt;
 use axum::extract::Request;
 use axum::middleware;
-use broker::Broker;
+use broker::{Broker, Startup};
 use tls::TlsAcceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +19,7 @@ use crate::options::{ListenerInfo, ManagementOptions};
 use crate::paths;
 use crate::prometheus;
 use crate::routes;
+use crate::starting;
 use crate::state::Api;
 
 /// The HTTP side of a broker. Cheap to clone.
@@ -111,12 +112,28 @@ impl HttpServer {
     /// # Errors
     /// The address is taken, not allowed or not there.
     pub fn bind_while_starting(address: SocketAddr) -> io::Result<Self> {
-        Self::bind(
-            address,
-            prometheus::paths_while_starting(),
-            None,
-            PROBES_MAX,
-        )
+        Self::bind_probes_of(address, Startup::default())
+    }
+
+    /// As [`HttpServer::bind_while_starting`], reporting what `startup` describes.
+    ///
+    /// # Errors
+    /// The address is taken, not allowed or not there.
+    pub fn bind_probes_of(address: SocketAddr, startup: Startup) -> io::Result<Self> {
+        Self::bind(address, starting::probe_routes(startup), None, PROBES_MAX)
+    }
+
+    /// Listens where the API will be served, and answers 503 with what `startup` describes. Must be
+    /// called within a tokio runtime.
+    ///
+    /// # Errors
+    /// The address is taken, not allowed or not there.
+    pub fn bind_api_of(
+        address: SocketAddr,
+        startup: Startup,
+        tls: Option<TlsAcceptor>,
+    ) -> io::Result<Self> {
+        Self::bind(address, starting::api_routes(startup), tls, PROBES_MAX)
     }
 
     fn bind(

@@ -149,6 +149,12 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
         OpenError::CreateDataDir { source, .. } => io_step(source),
         OpenError::Storage(storage) => storage_step(storage, data_dir, is_clustered),
         OpenError::Lost { .. } => loss_step(data_dir, is_clustered),
+        OpenError::OtherNode { stored, .. } => format!(
+            "nothing was changed; give this node its own data directory, or set `cluster.node` to {stored}"
+        ),
+        OpenError::Identity(_) => {
+            format!("check that {folder} is writable and its disk is not full")
+        }
         OpenError::FewerGroups { .. } => "then start again".to_owned(),
         OpenError::Thread(_) => "check the limits of this user (ulimit -u)".to_owned(),
         OpenError::MetadataFormat { .. } => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use amqp_server::{AmqpServer, LiveOptions, TlsDoor};
 use auth::{Authenticator, FirstUser};
-use broker::Broker;
+use broker::{Broker, Startup};
 use management::{HttpServer, Management, ReloadDoor};
 use settings::{Loaded, Settings, Sources, Understood};
 use tls::TlsAcceptor;
@@ -82,35 +82,54 @@ pub(crate) async fn run(
     cause.map_or(ended, Err)
 }
 
-/// A start that takes longer than this is told to health probes.
+/// A start that takes longer than this is reported over HTTP.
 const QUICK_START: Duration = Duration::from_secs(1);
 
-/// Opens the broker, and tells probes meanwhile that the node lives.
+/// Opens the broker, and meanwhile tells probes and operators what the node is waiting for.
 async fn open_told(settings: &Settings, forget_others: bool) -> Result<Broker, Failure> {
-    let opened = CancellationToken::new();
+    let (startup, opened) = (Startup::default(), CancellationToken::new());
     let opening = async {
-        let broker = open(settings, forget_others).await;
+        let broker = open(settings, forget_others, &startup).await;
         opened.cancel();
         broker
     };
-    tokio::join!(opening, answer_probes(settings, opened.clone())).0
+    tokio::join!(opening, report_startup(settings, &startup, &opened)).0
 }
 
-async fn answer_probes(settings: &Settings, until: CancellationToken) {
+async fn report_startup(settings: &Settings, startup: &Startup, until: &CancellationToken) {
     if tokio::time::timeout(QUICK_START, until.cancelled())
         .await
         .is_ok()
     {
         return;
     }
-    let metrics = settings.listeners.metrics;
-    // What is wrong with the address is told when the node serves there.
-    if let Ok(Some(server)) = listen::bind(METRICS, metrics, HttpServer::bind_while_starting) {
-        let _ = server.serve(until).await;
+    let listeners = &settings.listeners;
+    let probes = |address| HttpServer::bind_probes_of(address, startup.clone());
+    let api = |key, listen, tls: Option<TlsAcceptor>| {
+        listen::bind(key, listen, |address| {
+            HttpServer::bind_api_of(address, startup.clone(), tls.clone())
+        })
+    };
+    let mut bound = vec![
+        listen::bind(METRICS, listeners.metrics, probes),
+        api(MANAGEMENT, listeners.management, None),
+    ];
+    let tls = wiring::tls_options(settings).and_then(|options| TlsAcceptor::load(&options).ok());
+    bound.extend(tls.map(|tls| api(MANAGEMENT_TLS, listeners.management_tls, Some(tls))));
+    let mut serving = Serving::default();
+    // A bad address or certificate is reported when the node begins to serve.
+    for server in bound.into_iter().flatten().flatten() {
+        serving.add("listeners", |shutdown| server.serve(shutdown));
     }
+    until.cancelled().await;
+    serving.stop().await;
 }
 
-async fn open(settings: &Settings, forget_others: bool) -> Result<Broker, Failure> {
+async fn open(
+    settings: &Settings,
+    forget_others: bool,
+    startup: &Startup,
+) -> Result<Broker, Failure> {
     let mut options =
         DescriptorBudget::of_process().limit_storage(wiring::broker_options(settings));
     options.cluster = cluster(settings)?;
@@ -125,7 +144,7 @@ async fn open(settings: &Settings, forget_others: bool) -> Result<Broker, Failur
     }
     let data_dir = options.data_dir.clone();
     let is_clustered = options.cluster.is_some();
-    let opened = Broker::open(options).await;
+    let opened = Broker::open_observed(options, startup).await;
     opened.map_err(|why| Failure::Open {
         data_dir,
         is_clustered,

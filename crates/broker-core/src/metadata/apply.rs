@@ -149,7 +149,10 @@ impl Metadata {
                 self.check_unbind(vhost, wanted, *connection).map(|_| ())
             }
             C::JoinNode { node, recall, .. } => self.check_join(*node, *recall),
-            C::ForgetNode { .. } | C::SetMember { .. } | C::SetDefaults { .. } => Ok(()),
+            C::ForgetNode { .. }
+            | C::AssignClusterId { .. }
+            | C::SetMember { .. }
+            | C::SetDefaults { .. } => Ok(()),
         }
     }
 
@@ -321,6 +324,10 @@ impl Metadata {
                 address,
                 recall,
             } => self.join_node(*node, address, *recall, events),
+            C::AssignClusterId { id } => {
+                self.assign_cluster_id(id, events);
+                Ok(())
+            }
             C::ForgetNode { node } => {
                 self.forget_node(*node, events);
                 Ok(())

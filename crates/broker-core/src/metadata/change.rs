@@ -191,6 +191,8 @@ pub enum MetadataChange {
     },
     /// A node is one of the cluster no more. What lived on it alone is deleted.
     ForgetNode { node: NodeId },
+    /// Gives the cluster an id, unless it has one. Not to be proposed while a node runs release 0.1.0.
+    AssignClusterId { id: Box<str> },
     /// An operator takes a node out of a replica group, or puts it in: what is done unasked must not undo that.
     SetMember {
         group: u32,

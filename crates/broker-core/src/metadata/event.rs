@@ -164,6 +164,8 @@ pub enum MetadataEvent {
     NodeJoined { node: NodeId, address: Box<str> },
     /// A node is one of the cluster no more.
     NodeForgotten { node: NodeId },
+    /// The cluster has an id now.
+    ClusterIdAssigned,
 
     /// The cluster's defaults changed.
     DefaultsChanged,

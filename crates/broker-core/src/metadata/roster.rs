@@ -28,6 +28,9 @@ pub struct Roster {
     /// Groups that an operator has put a node in.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     grown: BTreeSet<u32>,
+    /// The id that the nodes agreed on first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_id: Option<Box<str>>,
 }
 
 impl Roster {
@@ -62,7 +65,12 @@ impl Roster {
         }
     }
 
-    /// Whether nothing was decided yet.
+    /// Returns the id that the nodes agreed on, if they have.
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.cluster_id.as_deref()
+    }
+
+    /// Whether no node has joined or been forgotten yet.
     pub fn is_empty(&self) -> bool {
         self.joined.is_empty() && self.forgotten.is_empty()
     }
@@ -82,6 +90,13 @@ impl Metadata {
     /// What was decided about the nodes of the cluster.
     pub fn roster(&self) -> &Roster {
         &self.roster
+    }
+
+    pub(super) fn assign_cluster_id(&mut self, id: &str, events: &mut Vec<MetadataEvent>) {
+        if self.roster.cluster_id.is_none() {
+            self.roster.cluster_id = Some(id.into());
+            events.push(MetadataEvent::ClusterIdAssigned);
+        }
     }
 
     pub(super) fn check_join(&self, node: NodeId, recall: bool) -> Result<()> {

@@ -127,6 +127,14 @@ pub(super) async fn tend(node: Weak<Node>) {
     while let Some(node) = node.upgrade() {
         if let Some(replication) = &node.replication {
             replication.tend_nodes(&node);
+            // The proposal comes from one node at a time; a node that starts makes its own.
+            if !node.is_starting()
+                && replication
+                    .metadata()
+                    .is_some_and(|group| group.is_leading())
+            {
+                replication.agree_on_cluster_id(&node).await;
+            }
         }
         drop(node);
         tokio::time::sleep(LOOK_EVERY).await;
@@ -167,6 +175,7 @@ pub(super) async fn forget_others(node: Weak<Node>) {
 impl Replication {
     /// Takes over what the metadata says about nodes.
     pub(crate) fn refresh_nodes(&self, node: &Node) {
+        self.adopt_cluster_id(node);
         let metadata = node.metadata.read();
         let roster = metadata.roster();
         let configured = self.options.members.iter();
@@ -204,6 +213,8 @@ impl Replication {
             for node in gone {
                 transport.leave(node);
             }
+            self.address_book
+                .update(self.nodes.all(), node.is_starting());
         }
     }
 
@@ -247,8 +258,22 @@ impl Replication {
             if self.links.is_up(node) {
                 continue;
             }
-            let configured = self.configured_address(node).filter(|_| as_configured);
-            transport.reach(node, configured.unwrap_or(&member.address));
+            let configured = self.configured_address(node).map(str::to_owned);
+            let other = configured.or_else(|| self.address_book.address(node));
+            let other = other.filter(|_| as_configured);
+            transport.reach(node, &other.unwrap_or(member.address));
+        }
+    }
+
+    /// Dials voters whose addresses are in log entries that cannot be applied without them.
+    fn recall_addresses(&self, voters: &[NodeId]) {
+        let unknown = voters
+            .iter()
+            .filter(|node| self.nodes.knows(**node) == Acquaintance::Stranger);
+        for node in unknown {
+            if let Some(address) = self.address_book.address(*node) {
+                self.nodes.learn(*node, &address);
+            }
         }
     }
 
@@ -266,6 +291,12 @@ impl Replication {
             return;
         };
         let status = metadata.status();
+        if node.is_starting() {
+            self.recall_addresses(&status.members);
+        }
+        self.address_book
+            .update(self.nodes.all(), node.is_starting());
+        self.adopt_cluster_id(node);
         let waiting = !status.members.contains(&self.me());
         if self.nodes.waiting.swap(waiting, Ordering::AcqRel) && !waiting {
             // What was learnt meanwhile is for the metadata to say now.

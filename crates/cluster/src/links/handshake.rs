@@ -7,6 +7,8 @@
 //! acceptor → dialer   accept = proof 32
 //! proof = HMAC-SHA256(secret, role · acceptor's nonce · dialer's nonce · both nodes · version)
 //! ```
+//!
+//! `introduction` continues the handshake.
 
 use std::fmt;
 use std::io;
@@ -21,7 +23,7 @@ use crate::group::NodeId;
 const MAGIC: [u8; 4] = *b"SLMQ";
 /// Versions of the frames that this program speaks. A rolling upgrade needs each program to speak the
 /// newest version of the one before: `max` grows first, `min` follows a release later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 9 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 10 };
 
 /// What programs have learnt since the first version of the frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +48,8 @@ pub enum Skill {
     Reminders,
     /// Leaders hear of declarations, conditional deletions and words on deliveries, and tell which deliveries they took back.
     Errands,
+    /// The handshake compares cluster ids, and the metadata can hold one.
+    Identities,
 }
 
 impl Skill {
@@ -60,6 +64,7 @@ impl Skill {
             Self::Excuses | Self::Partings => 7,
             Self::Terms | Self::Reminders => 8,
             Self::Errands => 9,
+            Self::Identities => 10,
         }
     }
 }
@@ -195,13 +200,13 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(version)
 }
 
-/// Takes part as the one who was called. Answers the caller.
+/// Takes part as the one who was called. Returns the caller and the agreed version.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     me: NodeId,
     secret: &Secret,
     versions: Versions,
-) -> Result<NodeId, LinkError> {
+) -> Result<(NodeId, u16), LinkError> {
     let acceptor_nonce: Nonce = rand::random();
     let mut hello = Vec::from(MAGIC);
     hello.extend_from_slice(&versions.min.to_le_bytes());
@@ -232,7 +237,7 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     terms.check(secret, DIALER, &proof)?;
     stream.write_all(&terms.proof(secret, ACCEPTOR)?).await?;
     stream.flush().await?;
-    Ok(dialer)
+    Ok((dialer, version))
 }
 
 #[cfg(test)]
@@ -258,7 +263,8 @@ mod tests {
         let (dialer, acceptor) = (Secret::new(dialer), Secret::new(acceptor));
         let accepting = async move {
             let mut b = b;
-            accept(&mut b, NodeId(2), &acceptor, accepted_in).await
+            let accepted = accept(&mut b, NodeId(2), &acceptor, accepted_in).await;
+            accepted.map(|(dialer, _)| dialer)
         };
         // Who has nothing to say any more hangs up.
         let dialing = async move { dial(&mut a, NodeId(1), NodeId(to), &dialer, dialed_in).await };

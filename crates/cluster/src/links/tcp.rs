@@ -24,7 +24,9 @@ use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
 use super::handshake::{self, Secret, Skill, VERSIONS};
+use super::identity::{IdentityError, NodeIdentity};
 use super::incoming::Streams;
+use super::introduction::{self, Role};
 use super::relay::{self, Way};
 use super::security::{Clear, LinkSecurity, LinkStream};
 use super::{Acquaintance, Links, Transport};
@@ -71,6 +73,9 @@ pub enum LinkError {
         /// Who is.
         found: NodeId,
     },
+    /// The nodes belong to different clusters, or a node number is in use twice.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
     /// The programs are too far apart.
     #[error("the other node speaks versions {min} to {max} of the cluster protocol")]
     Version {
@@ -94,6 +99,8 @@ pub struct TcpOptions {
     pub peers: Vec<(NodeId, String)>,
     /// The cluster's secret.
     pub secret: Secret,
+    /// Which cluster this node belongs to.
+    pub identity: Arc<NodeIdentity>,
     /// What the links run through; in the clear without it.
     pub security: Option<Arc<dyn LinkSecurity>>,
 }
@@ -127,6 +134,7 @@ impl Peers {
 pub(super) struct LinkTerms {
     pub(super) me: NodeId,
     pub(super) secret: Secret,
+    identity: Arc<NodeIdentity>,
     pub(super) security: Arc<dyn LinkSecurity>,
 }
 
@@ -168,6 +176,7 @@ impl TcpTransport {
         let TcpOptions {
             peers,
             secret,
+            identity,
             security,
         } = options;
         let security = security.unwrap_or_else(|| Arc::new(Clear));
@@ -176,6 +185,7 @@ impl TcpTransport {
             terms: LinkTerms {
                 me: links.node(),
                 secret,
+                identity,
                 security,
             },
             peers: Arc::default(),
@@ -419,6 +429,7 @@ impl Peer {
     ) -> Result<(), LinkError> {
         let LinkTerms { me, secret, .. } = terms;
         let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
+        introduction::exchange(stream, &terms.identity, version, Role::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;
         tracing::debug!(node, version, "a version of the frames is agreed on");
@@ -563,10 +574,13 @@ async fn serve(
     stream.set_nodelay(true)?;
     let accepting = async {
         let mut stream = terms.security.accepted(stream).await?;
-        let from = handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
-        Ok((stream, from))
+        let (from, version) =
+            handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
+        let role = Role::Acceptor(from);
+        let claim = introduction::exchange(&mut stream, &terms.identity, version, role).await?;
+        Ok((stream, from, claim))
     };
-    let (mut stream, from) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
+    let (mut stream, from, _claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
         .await
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
@@ -677,6 +691,7 @@ mod tests {
         let options = TcpOptions {
             peers: Vec::new(),
             secret: Secret::new("s"),
+            identity: super::super::identity::tests::identity(),
             security: None,
         };
         let transport = TcpTransport::start(&links, listener, options);

@@ -112,11 +112,12 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
         let found = TcpListener::bind("127.0.0.1:0").and_then(|taken| taken.local_addr());
         found.expect("a free port")
     };
-    let (metrics, here, other) = (free(), free(), free());
+    let (metrics, api, here, other) = (free(), free(), free(), free());
     let settings = [
         format!("cluster.nodes=1@{here},2@{other}"),
         format!("listeners.cluster={here}"),
         format!("listeners.metrics={metrics}"),
+        format!("listeners.management={api}"),
         "cluster.node=1".to_owned(),
         "cluster.secret=known to both of them".to_owned(),
     ];
@@ -126,7 +127,7 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
         .collect();
     let _program = Program::start(command(folder.path(), &options));
     let end = Instant::now() + PATIENCE;
-    while TcpStream::connect(metrics).is_err() {
+    while TcpStream::connect(metrics).is_err() || TcpStream::connect(api).is_err() {
         assert!(Instant::now() < end, "nobody answers probes");
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -135,6 +136,12 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
         (status("/healthz/live"), status("/healthz/ready")),
         (200, 503)
     );
+    for (listener, path) in [(metrics, "/healthz/ready"), (api, "/api/overview")] {
+        support::until(
+            || support::http(listener, "GET", path, ""),
+            |(status, body)| *status == 503 && body.contains("has no link to node 2"),
+        );
+    }
 }
 
 #[test]

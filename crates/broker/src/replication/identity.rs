@@ -1,0 +1,84 @@
+//! The file `identity.json`, which ties a data directory to one node of one cluster, and the
+//! agreement on a cluster id. `cluster::NodeIdentity` explains the protocol.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use broker_core::metadata::MetadataChange;
+use cluster::{NodeIdentity, Skill, StoredIdentity, UniqueId};
+use serde::{Deserialize, Serialize};
+
+use super::{Replication, json_file};
+use crate::error::OpenError;
+use crate::node::Node;
+
+const FILE_NAME: &str = "identity.json";
+
+#[derive(Serialize, Deserialize)]
+struct IdentityFile {
+    node: u64,
+    identity: StoredIdentity,
+}
+
+/// Reads the identity of a data directory, or generates one that is stored when it is first used.
+/// Must precede the recovery, which would drop the classic queues of another node.
+pub(super) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, OpenError> {
+    let path = data_dir.join(FILE_NAME);
+    let stored = match json_file::read::<IdentityFile>(&path) {
+        Ok(None) => StoredIdentity::generate(),
+        Ok(Some(file)) if file.node == node => file.identity,
+        Ok(Some(file)) => {
+            return Err(OpenError::OtherNode {
+                stored: file.node,
+                configured: node,
+            });
+        }
+        Err(error) => {
+            let what = format!("{} ({error})", path.display());
+            return Err(OpenError::Unreadable { what });
+        }
+    };
+    let store = move |identity: &StoredIdentity| {
+        let identity = identity.clone();
+        json_file::write(&path, &IdentityFile { node, identity })
+    };
+    Ok(NodeIdentity::new(stored, Box::new(store)))
+}
+
+impl Replication {
+    pub(super) fn identity(&self) -> &Arc<NodeIdentity> {
+        let identity = self.identity.get();
+        identity.expect("`prepare` loads it before anything else runs")
+    }
+
+    /// Stores the cluster id of the metadata in the data directory, unless it has one.
+    pub(super) fn adopt_cluster_id(&self, node: &Node) {
+        let agreed = node
+            .metadata
+            .read()
+            .roster()
+            .cluster_id()
+            .map(str::to_owned);
+        let Some(id) = agreed.and_then(|id| UniqueId::try_from(id).ok()) else {
+            return;
+        };
+        if let Err(error) = self.identity().adopt(id) {
+            tracing::warn!(%error, "the cluster id is not stored yet; retrying");
+        }
+    }
+
+    /// Proposes a cluster id if there is none and this node has linked with all others, none of
+    /// which runs release 0.1.0.
+    pub(crate) async fn agree_on_cluster_id(&self, node: &Node) {
+        let mut others = node.other_nodes().into_iter();
+        if self.identity().cluster_id().is_some()
+            || !others.all(|other| self.links.has(other, Skill::Identities))
+        {
+            return;
+        }
+        let id = self.identity().directory_id().to_string().into();
+        if let Err(refusal) = node.apply(&MetadataChange::AssignClusterId { id }).await {
+            tracing::warn!(%refusal, "failed to agree on a cluster id; retrying");
+        }
+    }
+}

@@ -1,0 +1,395 @@
+//! Which cluster a node belongs to, and whom it may therefore link with.
+//!
+//! Raft assumes that all members share one history. The secret does not prove that: a volume left
+//! from an earlier installation, or a node that lost its disk and founded a second cluster, knows it
+//! too. So each data directory stores a *cluster id*, and two nodes with different ids never
+//! exchange a frame.
+//!
+//! # How a node gets the id
+//!
+//! Each directory has a random *directory id*. Once a node without a cluster id has linked with
+//! all other nodes, it proposes its directory id as the cluster id through the metadata log, and
+//! the first proposal wins. The others learn it from the log or, sooner, from a handshake:
+//!
+//! - A *blank* node has no history, and takes the id of the first node that has one.
+//! - A node with a history but no id (new, or written by release 0.1.0) takes an id only if it has
+//!   linked with the directory that the id comes from. Every real member has, since the proposer
+//!   waits for that. A directory from another cluster has not, and is refused.
+//!
+//! Release 0.1.0 has no ids. It is admitted only as long as the cluster has none.
+//!
+//! # Duplicate node numbers
+//!
+//! Each process has a random *incarnation*. While one incarnation of a node has a link to this
+//! node, any other is refused, so a second process with the same number cannot displace the first.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fmt, io};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::group::NodeId;
+
+/// How many directories a node without a cluster id remembers having linked with.
+const LINKED_MAX: usize = 1024;
+
+/// The random id of a data directory or of a cluster; 32 hexadecimal digits as text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct UniqueId(pub(super) u128);
+
+impl UniqueId {
+    /// Generates an id. It is never 0, which stands for "none" in the handshake.
+    pub fn random() -> Self {
+        Self(rand::random_range(1..=u128::MAX))
+    }
+}
+
+impl fmt::Display for UniqueId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+impl From<UniqueId> for String {
+    fn from(id: UniqueId) -> Self {
+        id.to_string()
+    }
+}
+
+impl TryFrom<String> for UniqueId {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        u128::from_str_radix(&text, 16).map(Self)
+    }
+}
+
+/// The part of an identity that is stored in the data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredIdentity {
+    /// The id of this data directory.
+    pub directory_id: UniqueId,
+    /// The id of the cluster, once it is known.
+    pub cluster_id: Option<UniqueId>,
+    /// The directories that this one has linked with while it had no cluster id.
+    pub linked: Vec<UniqueId>,
+}
+
+impl StoredIdentity {
+    /// The identity of a directory that has none yet.
+    pub fn generate() -> Self {
+        Self {
+            directory_id: UniqueId::random(),
+            cluster_id: None,
+            linked: Vec::new(),
+        }
+    }
+
+    fn with_cluster_id(&self, id: UniqueId) -> Self {
+        Self {
+            directory_id: self.directory_id,
+            cluster_id: Some(id),
+            linked: Vec::new(),
+        }
+    }
+
+    /// Decides whether to link with a peer, and returns what must be stored first. `peer` is `None`
+    /// for release 0.1.0.
+    fn after_meeting(
+        &self,
+        peer: Option<Introduction>,
+        is_blank: bool,
+    ) -> Result<Self, IdentityError> {
+        let Some(peer) = peer else {
+            return match self.cluster_id {
+                Some(_) => Err(IdentityError::OlderRelease),
+                None => Ok(self.clone()),
+            };
+        };
+        match (self.cluster_id, peer.cluster_id) {
+            (Some(ours), Some(theirs)) if ours != theirs => {
+                Err(IdentityError::OtherCluster { ours, theirs })
+            }
+            // A peer without an id decides for itself whether it may take ours.
+            (Some(_), _) => Ok(self.clone()),
+            (None, Some(theirs)) => {
+                let is_known = theirs == self.directory_id || self.linked.contains(&theirs);
+                match is_blank || is_known {
+                    true => Ok(self.with_cluster_id(theirs)),
+                    false => Err(IdentityError::UnknownCluster { theirs }),
+                }
+            }
+            (None, None) => {
+                let mut next = self.clone();
+                if !next.linked.contains(&peer.directory_id) {
+                    let excess = (next.linked.len() + 1).saturating_sub(LINKED_MAX);
+                    next.linked.drain(..excess);
+                    next.linked.push(peer.directory_id);
+                }
+                Ok(next)
+            }
+        }
+    }
+}
+
+/// What a node says about itself in the handshake.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Introduction {
+    pub(super) directory_id: UniqueId,
+    pub(super) cluster_id: Option<UniqueId>,
+    pub(super) incarnation: u64,
+}
+
+/// Why two nodes that know the secret do not link.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    /// The cluster ids differ.
+    #[error(
+        "the other node belongs to cluster {theirs} and this node to cluster {ours}; nothing was exchanged. \
+         Start the node that has the wrong data directory with its own, or with an empty one"
+    )]
+    OtherCluster {
+        /// This node's cluster.
+        ours: UniqueId,
+        /// The other node's cluster.
+        theirs: UniqueId,
+    },
+    /// This node has a history that is not the other node's cluster's.
+    #[error(
+        "this node's data directory was never part of cluster {theirs}, to which the other node belongs; \
+         nothing was exchanged. Start this node with its own data directory, or with an empty one"
+    )]
+    UnknownCluster {
+        /// The other node's cluster.
+        theirs: UniqueId,
+    },
+    /// The other node found this one's data directory foreign.
+    #[error(
+        "the other node refuses the link because of its data directory; its log has the reason"
+    )]
+    Refused,
+    /// The other node cannot say which cluster it belongs to.
+    #[error(
+        "the other node runs release 0.1.0, which cannot join a cluster that has an id; upgrade it"
+    )]
+    OlderRelease,
+    /// Two processes have the same number.
+    #[error(
+        "two running processes claim to be node {}; stop one of them, or give it another `cluster.node`",
+        .0.0
+    )]
+    Duplicate(NodeId),
+    /// The identity cannot be written.
+    #[error("failed to store the node's identity in its data directory: {0}")]
+    Store(io::Error),
+}
+
+/// Makes an identity durable before it returns.
+pub type StoreIdentity = Box<dyn Fn(&StoredIdentity) -> io::Result<()> + Send + Sync>;
+
+/// The identity of the running node.
+pub struct NodeIdentity {
+    /// Locked while it is written, so that the file and the memory change in the same order.
+    stored: Mutex<StoredIdentity>,
+    store: StoreIdentity,
+    is_blank: AtomicBool,
+    incarnation: u64,
+    /// For each node with open links to this one: its incarnation and their number.
+    incoming: Mutex<HashMap<NodeId, (u64, usize)>>,
+}
+
+impl fmt::Debug for NodeIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.stored.fmt(f)
+    }
+}
+
+impl NodeIdentity {
+    /// Continues a stored identity. The node counts as having a history until [`Self::set_blank`].
+    pub fn new(stored: StoredIdentity, store: StoreIdentity) -> Arc<Self> {
+        Arc::new(Self {
+            stored: Mutex::new(stored),
+            store,
+            is_blank: AtomicBool::new(false),
+            incarnation: rand::random(),
+            incoming: Mutex::default(),
+        })
+    }
+
+    /// Says whether the node started without a log and has not served clients since.
+    pub fn set_blank(&self, is_blank: bool) {
+        self.is_blank.store(is_blank, Ordering::Release);
+    }
+
+    /// Returns the id that this node proposes for a cluster without one.
+    pub fn directory_id(&self) -> UniqueId {
+        self.stored.lock().directory_id
+    }
+
+    /// Returns the id of the cluster, once it is known.
+    pub fn cluster_id(&self) -> Option<UniqueId> {
+        self.stored.lock().cluster_id
+    }
+
+    /// Takes the id that the cluster agreed on, unless the node has one.
+    ///
+    /// # Errors
+    /// It cannot be stored.
+    pub fn adopt(&self, id: UniqueId) -> Result<(), IdentityError> {
+        self.update(|stored| Ok(stored.with_cluster_id(stored.cluster_id.unwrap_or(id))))
+    }
+
+    /// Gives the node a new cluster id, so that no former member links with it again.
+    ///
+    /// # Errors
+    /// It cannot be stored.
+    pub fn start_new_cluster(&self) -> Result<(), IdentityError> {
+        self.update(|stored| Ok(stored.with_cluster_id(UniqueId::random())))
+    }
+
+    pub(super) fn introduction(&self) -> Introduction {
+        let stored = self.stored.lock();
+        Introduction {
+            directory_id: stored.directory_id,
+            cluster_id: stored.cluster_id,
+            incarnation: self.incarnation,
+        }
+    }
+
+    /// Decides whether to link with a peer. May write to the disk.
+    pub(super) fn meet(&self, peer: Option<Introduction>) -> Result<(), IdentityError> {
+        self.update(|stored| stored.after_meeting(peer, self.is_blank.load(Ordering::Acquire)))
+    }
+
+    /// Reserves a node's number for one incarnation, for as long as the claim lives.
+    pub(super) fn claim(
+        self: &Arc<Self>,
+        node: NodeId,
+        incarnation: u64,
+    ) -> Result<Claim, IdentityError> {
+        let mut incoming = self.incoming.lock();
+        let (holder, links) = incoming.entry(node).or_insert((incarnation, 0));
+        if *holder != incarnation {
+            return Err(IdentityError::Duplicate(node));
+        }
+        *links += 1;
+        let identity = Arc::clone(self);
+        Ok(Claim { identity, node })
+    }
+
+    fn update(
+        &self,
+        change: impl FnOnce(&StoredIdentity) -> Result<StoredIdentity, IdentityError>,
+    ) -> Result<(), IdentityError> {
+        let mut stored = self.stored.lock();
+        let next = change(&stored)?;
+        if next != *stored {
+            (self.store)(&next).map_err(IdentityError::Store)?;
+            if let Some(cluster_id) = next.cluster_id {
+                tracing::info!(%cluster_id, "stored the cluster id");
+            }
+            *stored = next;
+        }
+        Ok(())
+    }
+}
+
+/// One open link from a node.
+pub(super) struct Claim {
+    identity: Arc<NodeIdentity>,
+    node: NodeId,
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut incoming = self.identity.incoming.lock();
+        if let Some((_, links)) = incoming.get_mut(&self.node) {
+            *links -= 1;
+            if *links == 0 {
+                incoming.remove(&self.node);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A node with a history and no cluster id.
+    pub(in crate::links) fn identity() -> Arc<NodeIdentity> {
+        NodeIdentity::new(StoredIdentity::generate(), Box::new(|_| Ok(())))
+    }
+
+    fn founder() -> Arc<NodeIdentity> {
+        let founder = identity();
+        founder.adopt(founder.directory_id()).unwrap();
+        founder
+    }
+
+    fn meet(node: &NodeIdentity, peer: &NodeIdentity) -> Result<(), IdentityError> {
+        node.meet(Some(peer.introduction()))
+    }
+
+    #[test]
+    fn a_blank_node_takes_the_first_id_and_then_refuses_any_other() {
+        let (node, first, second) = (identity(), founder(), founder());
+        node.set_blank(true);
+        meet(&node, &first).unwrap();
+        assert_eq!(node.cluster_id(), first.cluster_id());
+        let refused = meet(&node, &second);
+        assert!(matches!(refused, Err(IdentityError::OtherCluster { .. })));
+        node.adopt(second.directory_id()).unwrap();
+        assert_eq!(node.cluster_id(), first.cluster_id());
+    }
+
+    #[test]
+    fn a_node_with_a_history_takes_only_an_id_that_was_chosen_while_it_was_a_member() {
+        let (proposer, member, foreign) = (identity(), identity(), identity());
+        meet(&member, &proposer).unwrap();
+        proposer.adopt(proposer.directory_id()).unwrap();
+        meet(&member, &proposer).unwrap();
+        assert_eq!(member.cluster_id(), proposer.cluster_id());
+        let refused = meet(&foreign, &member);
+        assert!(matches!(refused, Err(IdentityError::UnknownCluster { .. })));
+        assert_eq!(foreign.cluster_id(), None);
+    }
+
+    #[test]
+    fn an_older_release_is_admitted_until_the_cluster_has_an_id() {
+        assert!(identity().meet(None).is_ok());
+        assert!(matches!(
+            founder().meet(None),
+            Err(IdentityError::OlderRelease)
+        ));
+    }
+
+    #[test]
+    fn an_id_that_cannot_be_stored_is_not_taken() {
+        let full_disk = Box::new(|_: &StoredIdentity| Err(io::ErrorKind::StorageFull.into()));
+        let node = NodeIdentity::new(StoredIdentity::generate(), full_disk);
+        node.set_blank(true);
+        assert!(matches!(
+            meet(&node, &founder()),
+            Err(IdentityError::Store(_))
+        ));
+        assert_eq!(node.cluster_id(), None);
+    }
+
+    #[test]
+    fn a_number_is_free_again_when_the_last_link_of_its_holder_ends() {
+        let (node, peer) = (identity(), NodeId(3));
+        let [first, second] = [7, 7].map(|incarnation| node.claim(peer, incarnation).unwrap());
+        drop(first);
+        assert!(matches!(
+            node.claim(peer, 8),
+            Err(IdentityError::Duplicate(_))
+        ));
+        drop(second);
+        assert!(node.claim(peer, 8).is_ok());
+    }
+}

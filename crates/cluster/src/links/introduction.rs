@@ -1,0 +1,94 @@
+//! The second part of the handshake, from version 10 on: both ends say who they are, and each
+//! decides whether to link. `identity` has the rules.
+//!
+//! ```text
+//! both ways   introduction = directory id u128 · cluster id u128 (0: none) · incarnation u64
+//! both ways   verdict      = 1 accepted | 2 refused | 3 duplicate node number
+//! ```
+
+use std::io;
+use std::sync::Arc;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use super::handshake::Skill;
+use super::identity::{Claim, IdentityError, Introduction, NodeIdentity, UniqueId};
+use super::tcp::LinkError;
+use crate::group::NodeId;
+
+const ACCEPTED: u8 = 1;
+const REFUSED: u8 = 2;
+const DUPLICATE: u8 = 3;
+
+/// This node's part in a handshake, with the number of the node that dialled.
+#[derive(Clone, Copy)]
+pub(super) enum Role {
+    Dialer(NodeId),
+    Acceptor(NodeId),
+}
+
+/// Succeeds if both ends accept the link. The acceptor gets a claim on the dialer's number, which it
+/// must keep while the link is open.
+pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    identity: &Arc<NodeIdentity>,
+    version: u16,
+    role: Role,
+) -> Result<Option<Claim>, LinkError> {
+    if version < Skill::Identities.since() {
+        identity.meet(None)?;
+        return Ok(None);
+    }
+    write_introduction(stream, identity.introduction()).await?;
+    let peer = read_introduction(stream).await?;
+    let own = Arc::clone(identity);
+    let decided = tokio::task::spawn_blocking(move || {
+        // The cluster first: a foreign node must not hold a member's number even for a moment.
+        own.meet(Some(peer))?;
+        match role {
+            Role::Acceptor(dialer) => own.claim(dialer, peer.incarnation).map(Some),
+            Role::Dialer(_) => Ok(None),
+        }
+    });
+    let decided = decided.await.map_err(io::Error::other)?;
+    let verdict = match decided {
+        Ok(_) => ACCEPTED,
+        Err(IdentityError::Duplicate(_)) => DUPLICATE,
+        Err(_) => REFUSED,
+    };
+    let theirs = async {
+        stream.write_u8(verdict).await?;
+        stream.flush().await?;
+        stream.read_u8().await
+    };
+    let theirs = theirs.await;
+    // This end's own reason says more than a broken stream.
+    let claim = decided?;
+    let (Role::Dialer(dialer) | Role::Acceptor(dialer)) = role;
+    match theirs? {
+        ACCEPTED => Ok(claim),
+        DUPLICATE => Err(IdentityError::Duplicate(dialer).into()),
+        _ => Err(IdentityError::Refused.into()),
+    }
+}
+
+async fn write_introduction(
+    stream: &mut (impl AsyncWrite + Unpin),
+    own: Introduction,
+) -> io::Result<()> {
+    let mut bytes = Vec::from(own.directory_id.0.to_le_bytes());
+    bytes.extend_from_slice(&own.cluster_id.map_or(0, |id| id.0).to_le_bytes());
+    bytes.extend_from_slice(&own.incarnation.to_le_bytes());
+    stream.write_all(&bytes).await?;
+    stream.flush().await
+}
+
+async fn read_introduction(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Introduction> {
+    let directory_id = UniqueId(stream.read_u128_le().await?);
+    let cluster_id = stream.read_u128_le().await?;
+    Ok(Introduction {
+        directory_id,
+        cluster_id: (cluster_id != 0).then_some(UniqueId(cluster_id)),
+        incarnation: stream.read_u64_le().await?,
+    })
+}

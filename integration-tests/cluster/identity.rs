@@ -1,0 +1,105 @@
+//! Operator mistakes with data directories and node numbers: two histories never merge.
+
+use integration_tests::ports::free_addresses;
+use integration_tests::{Publication, QueueSpec, expect_soon};
+
+use crate::trio::Trio;
+
+/// Declares a queue through node 1 and fills it with confirmed messages.
+fn fill(trio: &Trio, queue: &QueueSpec, name: &str, count: u64) {
+    let channel = trio.channel(1);
+    channel.declare(queue);
+    channel.confirm_select();
+    for _ in 0..count {
+        let message = Publication::to_queue(name, "body");
+        assert!(
+            channel.publish_confirmed(&message.with(integration_tests::Properties::persistent()))
+        );
+    }
+}
+
+/// A cluster that began as node 1; nodes 2 and 3 are configured with that one only.
+fn grown_from_one_node() -> Trio {
+    let mut trio = Trio::of_nodes(1, &[]);
+    fill(&trio, &QueueSpec::quorum("q"), "q", 20);
+    trio.start_one_more(&[1], &[]);
+    trio.start_one_more(&[1], &[]);
+    trio.expect_voters(["q".to_owned()].into_iter());
+    trio.expect_equal_members(["q".to_owned()].into_iter());
+    trio
+}
+
+#[test]
+fn a_data_directory_of_another_cluster_is_refused_and_changes_nothing() {
+    let mut earlier = Trio::start();
+    fill(&earlier, &QueueSpec::quorum("q"), "q", 30);
+    earlier.terminate();
+    let mut trio = Trio::start();
+    fill(&trio, &QueueSpec::quorum("q"), "q", 10);
+    trio.kill(3);
+    let leftover = Some(earlier.node(3).data_dir());
+    trio.node(3)
+        .expect_unready_start(leftover, &[], "belongs to cluster");
+    trio.channel(1).expect_ready("q", 10);
+    trio.restart(&[3]);
+    trio.channel(3).expect_ready("q", 10);
+}
+
+#[test]
+fn swapped_data_directories_are_refused_and_classic_queues_survive() {
+    let mut trio = Trio::start();
+    fill(&trio, &QueueSpec::durable("classic"), "classic", 10);
+    trio.terminate();
+    trio.swap_disks([1, 2]);
+    let words = "belongs to node 1 of its cluster, but `cluster.node` is 2";
+    trio.node(2).expect_unready_start(None, &[], words);
+    trio.swap_disks([1, 2]);
+    trio.restart(&[1, 2, 3]);
+    trio.channel(1).expect_ready("classic", 10);
+}
+
+#[test]
+fn a_second_process_with_the_number_of_a_running_node_is_refused() {
+    let trio = Trio::start();
+    fill(&trio, &QueueSpec::quorum("q"), "q", 5);
+    let address = free_addresses(1)[0];
+    let (one, two) = (trio.address(1), trio.address(2));
+    let nodes = format!("cluster.nodes=1@{one},2@{two},3@{address}");
+    let listener = format!("listeners.cluster={address}");
+    let empty = tempfile::tempdir().expect("A temporary directory.");
+    let words = "two running processes claim to be node 3";
+    let options = ["--set", &nodes, "--set", &listener];
+    trio.node(3)
+        .expect_unready_start(Some(empty.path()), &options, words);
+    let channel = trio.channel(3);
+    channel.confirm_select();
+    assert!(channel.publish_confirmed(&Publication::to_queue("q", "body")));
+}
+
+#[test]
+fn a_majority_starts_without_the_node_that_the_others_joined_through() {
+    let mut trio = grown_from_one_node();
+    (1..=3).for_each(|node| trio.kill(node));
+    trio.restart(&[2, 3]);
+    trio.channel(2).expect_ready("q", 20);
+}
+
+#[test]
+fn a_second_cluster_founded_by_the_first_node_does_not_overwrite_the_others() {
+    let mut trio = grown_from_one_node();
+    (2..=3).for_each(|node| trio.kill(node));
+    trio.lose_disk(1);
+    trio.restart(&[1]);
+    fill(&trio, &QueueSpec::quorum("q"), "q", 100);
+    trio.restart(&[2, 3]);
+    expect_soon("whether the refusal is logged", &true, || {
+        trio.node(1).stderr_tail().contains("belongs to cluster")
+    });
+    trio.channel(2).expect_ready("q", 20);
+    trio.channel(1).expect_ready("q", 100);
+
+    trio.lose_disk(1);
+    let nodes = format!("cluster.nodes=1@{},2@{}", trio.address(1), trio.address(2));
+    trio.restart_with(1, &["--set", &nodes]);
+    trio.channel(1).expect_ready("q", 20);
+}
