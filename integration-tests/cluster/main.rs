@@ -5,6 +5,7 @@ mod across;
 mod backlogs;
 mod clients;
 mod coming_back;
+mod conversion;
 mod deleted_vhost;
 mod dev_cluster;
 mod faltering;

@@ -99,6 +99,27 @@ impl Trio {
         }
     }
 
+    /// Converts a stopped standalone node into node 1, and starts it with two empty nodes.
+    pub(crate) fn converted_from(mut first: BrokerProcess) -> Trio {
+        let mut trio = Trio::of_nodes(0, &[]);
+        trio.addresses = free_addresses(NODES);
+        let members = trio.members(1..=NODES);
+        first.add_settings([
+            "cluster.node=1".to_owned(),
+            format!("cluster.nodes={members}"),
+            format!("cluster.secret={SECRET}"),
+            format!("listeners.cluster={}", trio.address(1)),
+        ]);
+        first.expect_unready_start(None, &[], "run `sluicemq convert-to-cluster`");
+        for words in ["is now node 1", "belongs to a cluster already"] {
+            assert!(first.run_task("convert-to-cluster").contains(words));
+        }
+        first.restart();
+        trio.nodes.push(first);
+        trio.start_more_at_once(0, |_| 1..=NODES);
+        trio
+    }
+
     /// Starts one more node, which knows those with these numbers and itself.
     pub(crate) fn start_one_more(&mut self, known: &[u64], settings: &[&str]) -> u64 {
         let number = self.nodes.len() as u64 + 1;

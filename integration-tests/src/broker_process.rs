@@ -361,6 +361,20 @@ impl BrokerProcess {
         self.data_dir = data_dir.expect("The temporary folder must take a data directory.");
     }
 
+    /// Adds settings to all later starts.
+    pub fn add_settings(&mut self, settings: impl IntoIterator<Item = String>) {
+        self.settings.extend(settings);
+    }
+
+    /// Runs a subcommand with this broker's settings, which must succeed; returns what it prints.
+    #[track_caller]
+    pub fn run_task(&self, task: &str) -> String {
+        let output = self.command().arg(task).stdout(Stdio::piped()).output();
+        let output = output.expect("The broker's binary must start.");
+        assert!(output.status.success(), "{task}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
     /// Exchanges the data directories of two brokers that have ended.
     pub fn swap_disk(&mut self, other: &mut BrokerProcess) {
         assert!(self.running.is_none() && other.running.is_none());

@@ -73,11 +73,7 @@ impl Broker {
         options: BrokerOptions,
         startup: &Startup,
     ) -> Result<Self, OpenError> {
-        let opening = tokio::task::spawn_blocking(move || Self::open_blocking(options));
-        let broker = match opening.await {
-            Ok(opened) => opened?,
-            Err(error) => return Err(OpenError::Thread(std::io::Error::other(error))),
-        };
+        let broker = Self::open_without_timers(options).await?;
         startup.recovered(&broker.node);
         // What does not outlive a restart goes by a logged change, so that later changes meet the
         // same state when they are replayed.
@@ -97,6 +93,13 @@ impl Broker {
         tokio::spawn(tick(broker.node.me.clone()));
         tokio::spawn(patrol::run(broker.node.me.clone()));
         Ok(broker)
+    }
+
+    /// Recovers and starts the storage, but nothing that would expire or move a message.
+    pub(crate) async fn open_without_timers(options: BrokerOptions) -> Result<Self, OpenError> {
+        let opening = tokio::task::spawn_blocking(move || Self::open_blocking(options));
+        let opened = opening.await;
+        opened.map_err(|error| OpenError::Thread(std::io::Error::other(error)))?
     }
 
     /// In a cluster this waits for a majority: before, the node does not know what it serves.

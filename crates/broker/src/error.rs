@@ -71,10 +71,7 @@ pub enum OpenError {
     #[error("the data directory belongs to a node of a cluster: set cluster.nodes as it was")]
     Clustered,
     /// The configuration is a cluster's, the data is not.
-    #[error(
-        "the data directory belongs to a node without a cluster, which cannot become one of several: \
-         start this node with an empty directory, and import definitions"
-    )]
+    #[error("the data directory belongs to a standalone node, but `cluster.nodes` is set")]
     NotClustered,
     /// The data is another node's.
     #[error(

@@ -106,6 +106,11 @@ impl Files {
         self.notes.lock().get(&file)?.indexes.get(&stream).copied()
     }
 
+    /// Whether no journal file holds a record that a queue or the metadata depends on.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.notes.lock().is_empty()
+    }
+
     pub(crate) fn forget(&self, file: FileId) {
         self.notes.lock().remove(&file);
     }

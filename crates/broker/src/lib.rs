@@ -13,6 +13,7 @@ mod channel;
 mod check;
 mod clock;
 mod content;
+mod conversion;
 mod counters;
 mod dead_letterer;
 mod delayed;
@@ -72,6 +73,7 @@ pub use channel::{
 pub use check::{CheckError, DataReport, QueueFound, check_data};
 pub use cluster::Secret as ClusterSecret;
 pub use cluster::{LinkSecurity, LinkStream, Securing};
+pub use conversion::{ConvertError, convert_to_cluster};
 pub use counters::MessageCounts;
 pub use error::OpenError;
 pub use flow::FlowOptions;

@@ -17,7 +17,7 @@ pub(crate) mod enquiry;
 mod errands;
 mod figures;
 mod group_size;
-mod identity;
+pub(crate) mod identity;
 mod install;
 mod inward;
 mod json_file;

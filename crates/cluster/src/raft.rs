@@ -8,6 +8,7 @@ mod alone;
 mod appending;
 mod arriving;
 mod control;
+mod conversion;
 mod election;
 mod followers;
 mod former_leaders;
@@ -25,6 +26,7 @@ mod replay;
 mod types;
 
 pub use self::newcomer::Founding;
+pub use conversion::single_member_state;
 pub use group::{Beginning, RaftGroup, RaftTimes};
 pub use log::{LogDisk, LogDone, LogNotes, control_stream};
 pub use replay::{LogFault, ReplayedLog};

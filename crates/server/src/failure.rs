@@ -72,6 +72,19 @@ pub(crate) enum Failure {
         "--forget-others is for a node of a cluster, and `cluster.nodes` names none; start it without"
     )]
     NoCluster,
+    /// The settings do not say which node to become.
+    #[error(
+        "convert-to-cluster needs the settings of the cluster; set `cluster.node`, `cluster.nodes` and `cluster.secret` first"
+    )]
+    ConvertWithoutCluster,
+    /// The conversion did not finish.
+    #[error("{} was not converted: {why}", data_dir.display())]
+    Convert {
+        /// The directory.
+        data_dir: PathBuf,
+        /// What went wrong.
+        why: broker::ConvertError,
+    },
     /// Signals cannot be caught.
     #[error("cannot catch signals: {0}")]
     Signals(io::Error),
@@ -137,7 +150,8 @@ impl Failure {
             Self::Prepare(_) | Self::Served { .. } | Self::Storage(_) | Self::Close(_) => {
                 EXIT_SOFTWARE
             }
-            Self::NoCluster => EXIT_USAGE,
+            Self::NoCluster | Self::ConvertWithoutCluster => EXIT_USAGE,
+            Self::Convert { .. } => EXIT_UNAVAILABLE,
             Self::OutOfTime | Self::Impatient => EXIT_TRY_AGAIN,
         }
     }
@@ -163,7 +177,7 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
         OpenError::Clustered => {
             "or start this node alone in another folder with --data-dir DIR".to_owned()
         }
-        OpenError::NotClustered => "choose an empty folder with --data-dir DIR".to_owned(),
+        OpenError::NotClustered => "to make it the first node of a new cluster, run `sluicemq convert-to-cluster` with the same options; to join an existing cluster, start with an empty directory".to_owned(),
         OpenError::Group { .. } => "look into the log of the node for what came before".to_owned(),
         OpenError::Metadata(_)
         | OpenError::Unreadable { .. }

@@ -7,6 +7,7 @@ mod allocator;
 mod boot_definitions;
 mod check;
 mod check_data;
+mod convert;
 mod descriptors;
 mod directory;
 mod failure;
@@ -48,6 +49,7 @@ fn main() -> ExitCode {
         }
         Some(Task::ManPages { dir }) => shell_support::write_man_pages(dir),
         Some(Task::AcceptLoss { dir }) => return accept_loss::run(dir),
+        Some(Task::ConvertToCluster) => convert::run(&options.sources()),
         None => start(&options),
     };
     match done {

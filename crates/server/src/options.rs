@@ -57,6 +57,9 @@ pub(crate) enum Task {
         #[arg(long, value_name = "FOLDER")]
         salvage: Option<PathBuf>,
     },
+    /// Make a stopped standalone node the first node of the configured cluster, keeping its
+    /// definitions and messages. This cannot be undone.
+    ConvertToCluster,
     /// Print the completion script for a shell.
     Completions {
         /// The shell.

@@ -307,6 +307,14 @@ impl Storage {
         }
     }
 
+    /// Whether a journal file that takes no more records, such as a replayed one, waits to be flushed.
+    pub fn has_sealed_journal_files(&self) -> bool {
+        let running = self.running.lock();
+        running
+            .as_ref()
+            .is_some_and(|running| running.pool.oldest().is_some())
+    }
+
     /// Bytes that may still be written to the file system of the directory.
     pub fn free_bytes(&self) -> Result<u64> {
         self.disk.free_bytes(&self.dir).during("measure", &self.dir)

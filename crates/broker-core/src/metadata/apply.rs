@@ -151,6 +151,7 @@ impl Metadata {
             C::JoinNode { node, recall, .. } => self.check_join(*node, *recall),
             C::ForgetNode { .. }
             | C::AssignClusterId { .. }
+            | C::AssignHome { .. }
             | C::SetMember { .. }
             | C::SetDefaults { .. } => Ok(()),
         }
@@ -326,6 +327,10 @@ impl Metadata {
             } => self.join_node(*node, address, *recall, events),
             C::AssignClusterId { id } => {
                 self.assign_cluster_id(id, events);
+                Ok(())
+            }
+            C::AssignHome { node } => {
+                self.assign_home(*node, events);
                 Ok(())
             }
             C::ForgetNode { node } => {

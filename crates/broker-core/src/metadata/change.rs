@@ -193,6 +193,8 @@ pub enum MetadataChange {
     ForgetNode { node: NodeId },
     /// Gives the cluster an id, unless it has one. Not to be proposed while a node runs release 0.1.0.
     AssignClusterId { id: Box<str> },
+    /// Makes a node the home of all queues. Logged only when a standalone node becomes a cluster.
+    AssignHome { node: NodeId },
     /// An operator takes a node out of a replica group, or puts it in: what is done unasked must not undo that.
     SetMember {
         group: u32,

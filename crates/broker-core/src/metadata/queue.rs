@@ -303,6 +303,23 @@ impl Metadata {
         });
     }
 
+    /// Makes a node the home of all queues.
+    pub(super) fn assign_home(&mut self, home: NodeId, events: &mut Vec<MetadataEvent>) {
+        let mut ids: Vec<QueueId> = self.queues.keys().copied().collect();
+        ids.sort_unstable();
+        for id in ids {
+            let Some(record) = self.queues.get_mut(&id) else {
+                continue;
+            };
+            Arc::make_mut(record).home = home;
+            let record = record.clone();
+            if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
+                vhost.update_queue(record.clone());
+            }
+            events.push(MetadataEvent::QueueReconfigured { record });
+        }
+    }
+
     /// Deletes what does not outlive a restart, of one node or of all: its transient and exclusive queues.
     // rabbitmq: exchanges that are not durable stay, with their bindings to what stays
     pub(super) fn drop_transient(&mut self, node: Option<NodeId>, events: &mut Vec<MetadataEvent>) {

@@ -22,7 +22,7 @@ struct IdentityFile {
 
 /// Reads the identity of a data directory, or generates one that is stored when it is first used.
 /// Must precede the recovery, which would drop the classic queues of another node.
-pub(super) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, OpenError> {
+pub(crate) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, OpenError> {
     let path = data_dir.join(FILE_NAME);
     let stored = match json_file::read::<IdentityFile>(&path) {
         Ok(None) => StoredIdentity::generate(),
