@@ -1,5 +1,8 @@
 //! Operator mistakes with data directories and node numbers: two histories never merge.
 
+use std::path::Path;
+use std::process::Command;
+
 use integration_tests::ports::free_addresses;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 
@@ -74,6 +77,38 @@ fn a_second_process_with_the_number_of_a_running_node_is_refused() {
     let channel = trio.channel(3);
     channel.confirm_select();
     assert!(channel.publish_confirmed(&Publication::to_queue("q", "body")));
+}
+
+#[test]
+fn an_intact_node_stops_rather_than_follow_a_node_that_was_restored_from_an_older_copy() {
+    let mut trio = Trio::start();
+    let spec = QueueSpec::quorum("q");
+    fill(&trio, &spec, "q", 10);
+    trio.terminate();
+    let copy = tempfile::tempdir().expect("A temporary directory.");
+    copy_directory(trio.node(3).data_dir(), copy.path());
+    trio.restart(&[1, 3]);
+    fill(&trio, &spec, "q", 90);
+    trio.terminate_nodes(&[1, 3]);
+    trio.empty_disk(3);
+    copy_directory(copy.path(), trio.node(3).data_dir());
+    trio.restart(&[2, 3]);
+    trio.channel(2).expect_ready("q", 10);
+
+    trio.node(1)
+        .expect_unready_start(None, &[], "Another node was probably restored");
+    trio.terminate_nodes(&[2, 3]);
+    trio.restart_with(1, &["--forget-others", "ACCEPT-LOSS"]);
+    trio.channel(1).expect_ready("q", 100);
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    let status = Command::new("cp")
+        .arg("-R")
+        .arg(from.join("."))
+        .arg(to)
+        .status();
+    assert!(status.expect("cp can be run.").success());
 }
 
 #[test]

@@ -252,8 +252,16 @@ impl Trio {
 
     /// Ends all nodes in order, side by side.
     pub(crate) fn terminate(&mut self) {
-        self.nodes.iter().for_each(BrokerProcess::send_term);
-        for node in &mut self.nodes {
+        self.terminate_nodes(&Vec::from_iter(1..=self.nodes.len() as u64));
+    }
+
+    /// Ends these nodes in order, side by side.
+    pub(crate) fn terminate_nodes(&mut self, numbers: &[u64]) {
+        numbers
+            .iter()
+            .for_each(|number| self.node(*number).send_term());
+        for number in numbers {
+            let node = &mut self.nodes[*number as usize - 1];
             let status = node.wait_for_end();
             assert!(
                 integration_tests::broker_process::is_clean_exit(status),
@@ -265,9 +273,13 @@ impl Trio {
 
     /// Kills a node and takes everything from its disk.
     pub(crate) fn lose_disk(&mut self, number: u64) {
-        let node = &mut self.nodes[number as usize - 1];
-        node.kill9();
-        node.empty_disk();
+        self.kill(number);
+        self.empty_disk(number);
+    }
+
+    /// Takes everything from the disk of a node that has ended.
+    pub(crate) fn empty_disk(&mut self, number: u64) {
+        self.nodes[number as usize - 1].empty_disk();
     }
 
     /// Waits until every member of these queues is there and has a vote.

@@ -77,7 +77,11 @@ impl Broker {
         startup.recovered(&broker.node);
         // What does not outlive a restart goes by a logged change, so that later changes meet the
         // same state when they are replayed.
-        broker.drop_transient().await;
+        tokio::select! {
+            () = broker.drop_transient() => {}
+            // A failed member would wait for a majority for ever.
+            why = broker.failed() => return Err(OpenError::Failed(why)),
+        }
         let node = &broker.node;
         if let Some(replication) = &node.replication {
             // Before the first confirm, so that no other history can replace this one afterwards.

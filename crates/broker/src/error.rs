@@ -86,6 +86,9 @@ pub enum OpenError {
     /// The cluster id cannot be stored.
     #[error(transparent)]
     Identity(#[from] cluster::IdentityError),
+    /// The node failed while it waited for its cluster.
+    #[error("{0}")]
+    Failed(String),
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),

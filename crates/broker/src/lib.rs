@@ -71,6 +71,7 @@ pub use channel::{
     PlannedMove, Publish, QueueDeclared,
 };
 pub use check::{CheckError, DataReport, QueueFound, check_data};
+pub use cluster::DIVERGED;
 pub use cluster::Secret as ClusterSecret;
 pub use cluster::{LinkSecurity, LinkStream, Securing};
 pub use conversion::{ConvertError, convert_to_cluster};

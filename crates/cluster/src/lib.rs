@@ -25,8 +25,8 @@ pub use links::{
 };
 pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
 pub use raft::{
-    Beginning, Founding, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes, ReplayedLog,
-    control_stream, single_member_state,
+    Beginning, DIVERGED, Founding, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes,
+    ReplayedLog, control_stream, single_member_state,
 };
 pub use solo::SoloGroup;
 pub use staging::{

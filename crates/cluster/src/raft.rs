@@ -9,6 +9,7 @@ mod appending;
 mod arriving;
 mod control;
 mod conversion;
+mod divergence;
 mod election;
 mod followers;
 mod former_leaders;
@@ -27,6 +28,7 @@ mod types;
 
 pub use self::newcomer::Founding;
 pub use conversion::single_member_state;
+pub use divergence::DIVERGED;
 pub use group::{Beginning, RaftGroup, RaftTimes};
 pub use log::{LogDisk, LogDone, LogNotes, control_stream};
 pub use replay::{LogFault, ReplayedLog};

@@ -118,6 +118,14 @@ pub(crate) enum Failure {
          {0}; repair the disk, then start again: what was confirmed is read back"
     )]
     Storage(String),
+    /// The cluster's leader lacks entries that this node holds as committed.
+    #[error(
+        "{0}. Another node was probably restored from an older copy. This node stopped so that it keeps \
+         the confirmed messages that the others lack. To keep them, stop the other nodes, start this one \
+         with `--forget-others ACCEPT-LOSS`, and let the others join with empty data directories. To keep \
+         what the others have instead, start this node with an empty data directory"
+    )]
+    Diverged(String),
     /// The last writes of a stop failed.
     #[error("the storage did not close well: {0}")]
     Close(OpenError),
@@ -130,6 +138,14 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// The failure of a running broker, from the reason that it gives.
+    pub(crate) fn of_broker(why: String) -> Self {
+        match why.starts_with(broker::DIVERGED) {
+            true => Self::Diverged(why),
+            false => Self::Storage(why),
+        }
+    }
+
     /// The process's exit code.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
@@ -147,9 +163,11 @@ impl Failure {
             Self::Runtime(_) | Self::Signals(_) | Self::Listen(_) | Self::ManPages { .. } => {
                 EXIT_UNAVAILABLE
             }
-            Self::Prepare(_) | Self::Served { .. } | Self::Storage(_) | Self::Close(_) => {
-                EXIT_SOFTWARE
-            }
+            Self::Prepare(_)
+            | Self::Served { .. }
+            | Self::Storage(_)
+            | Self::Diverged(_)
+            | Self::Close(_) => EXIT_SOFTWARE,
             Self::NoCluster | Self::ConvertWithoutCluster => EXIT_USAGE,
             Self::Convert { .. } => EXIT_UNAVAILABLE,
             Self::OutOfTime | Self::Impatient => EXIT_TRY_AGAIN,
@@ -178,7 +196,7 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
             "or start this node alone in another folder with --data-dir DIR".to_owned()
         }
         OpenError::NotClustered => "to make it the first node of a new cluster, run `sluicemq convert-to-cluster` with the same options; to join an existing cluster, start with an empty directory".to_owned(),
-        OpenError::Group { .. } => "look into the log of the node for what came before".to_owned(),
+        OpenError::Group { .. } | OpenError::Failed(_) => "look into the log of the node for what came before".to_owned(),
         OpenError::Metadata(_)
         | OpenError::Unreadable { .. }
         | OpenError::OldMetadata { .. }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use amqp_server::{AmqpServer, LiveOptions, TlsDoor};
 use auth::{Authenticator, FirstUser};
-use broker::{Broker, Startup};
+use broker::{Broker, OpenError, Startup};
 use management::{HttpServer, Management, ReloadDoor};
 use settings::{Loaded, Settings, Sources, Understood};
 use tls::TlsAcceptor;
@@ -145,10 +145,13 @@ async fn open(
     let data_dir = options.data_dir.clone();
     let is_clustered = options.cluster.is_some();
     let opened = Broker::open_observed(options, startup).await;
-    opened.map_err(|why| Failure::Open {
-        data_dir,
-        is_clustered,
-        why,
+    opened.map_err(|why| match why {
+        OpenError::Failed(why) => Failure::of_broker(why),
+        why => Failure::Open {
+            data_dir,
+            is_clustered,
+            why,
+        },
     })
 }
 
@@ -329,7 +332,7 @@ async fn until_stop(
                 let _ = asked.send(());
             }
             _ = looks.tick() => reload.look().await,
-            why = broker.failed() => return Some(Failure::Storage(why)),
+            why = broker.failed() => return Some(Failure::of_broker(why)),
             ended = serving.ended() => return Some(ended),
         }
     }

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::types::{LeaderId, LogId, StoredMembership, Vote};
 
 /// Version octet of control records and checkpoints.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
+/// Release 0.1.0 wrote this version, which differs only in having no `Control::Committed`.
+const VERSION_MIN: u8 = 2;
 
 /// A record of the control stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -35,6 +37,8 @@ pub(crate) enum Control {
     },
     /// Whether this member has lost its disk and not caught up yet.
     Behind(bool),
+    /// Entries up to this one are committed. See `divergence`.
+    Committed(LogId),
 }
 
 /// What outlives the recycling of journal files.
@@ -68,7 +72,7 @@ pub(crate) fn write<T: Serialize>(value: &T) -> Result<Bytes, ControlFault> {
 
 pub(crate) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ControlFault> {
     match bytes.split_first() {
-        Some((&VERSION, rest)) => Ok(postcard::from_bytes(rest)?),
+        Some((VERSION_MIN..=VERSION, rest)) => Ok(postcard::from_bytes(rest)?),
         Some((&version, _)) => Err(ControlFault::Version(version)),
         None => Err(ControlFault::Empty),
     }

@@ -296,6 +296,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// Ends the consensus on this node. What is in flight is abandoned.
     pub async fn shutdown(&self) {
+        self.shared.log.note_committed();
         self.shared.closed.store(true, Ordering::Release);
         if let Some(raft) = self.shared.raft()
             && let Err(error) = raft.shutdown().await
@@ -524,6 +525,9 @@ async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, raft: Raft) {
                 .lock()
                 .replaced(last_leader, leader, Instant::now());
             last_leader = leader;
+        }
+        if !shared.closed.load(Ordering::Acquire) {
+            shared.log.note_committed();
         }
         shared.finish_change(&raft);
         shared.give_up_replaced();

@@ -73,6 +73,10 @@ impl<M: SnapshotMachine> Shared<M> {
             if !is_outvoted && !self.may_follow(request.vote).await {
                 return;
             }
+            let entries = request.entries.iter().map(|entry| entry.log_id);
+            if self.stop_if_diverged(from, request.vote, entries.chain(request.prev_log_id)) {
+                return;
+            }
             let committed = newcomer::committed(&request);
             let answer = raft.append_entries(request).await;
             if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
@@ -135,7 +139,9 @@ impl<M: SnapshotMachine> Shared<M> {
 
     async fn install(&self, from: NodeId, parts: Parts) -> Option<SnapshotResponse<u64>> {
         let Parts { vote, meta, chunks } = parts;
-        if !self.may_follow(vote).await {
+        if !self.may_follow(vote).await
+            || self.stop_if_diverged(from, vote, meta.last_log_id.into_iter())
+        {
             return None;
         }
         tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,

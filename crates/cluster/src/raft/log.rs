@@ -77,6 +77,8 @@ pub(crate) struct State {
     pub(crate) entries: VecDeque<Logged>,
     /// See `Control::Behind`.
     pub(crate) behind: bool,
+    /// The last entry that is logged as committed.
+    pub(crate) committed: Option<LogId>,
     /// Number of the last control record.
     pub(crate) control_index: u64,
     /// Whose batches follow in the stream, as far as it is written.
@@ -294,6 +296,26 @@ impl RaftLog {
     pub(crate) async fn set_behind(&self, behind: bool) -> io::Result<()> {
         self.0.state.lock().behind = behind;
         self.write_control(&Control::Behind(behind), None).await
+    }
+
+    /// The last entry that is known to be committed, from this run or an earlier one.
+    pub(super) fn committed(&self) -> Option<LogId> {
+        let applied = self.0.applied.get().and_then(|applied| *applied.borrow());
+        self.0.state.lock().committed.max(applied)
+    }
+
+    /// Logs how far the entries are committed, if that has changed. Nothing waits for the record.
+    pub(super) fn note_committed(&self) {
+        let committed = self.committed();
+        let mut state = self.0.state.lock();
+        let Some(log_id) = committed.filter(|_| committed > state.committed) else {
+            return;
+        };
+        state.committed = committed;
+        let record = Control::Committed(log_id);
+        if let Err(error) = self.append_control(&mut state, &record, None, Box::new(|_| {})) {
+            tracing::warn!(stream = %self.0.stream, %error, "failed to log the commit index");
+        }
     }
 
     /// Whether nothing was ever written.
@@ -570,6 +592,7 @@ mod tests {
             membership: StoredMembership::default(),
             entries: VecDeque::new(),
             behind: false,
+            committed: None,
             control_index: 0,
             written_leader: None,
             void: Vec::new(),

@@ -58,6 +58,7 @@ impl ReplayedLog {
             membership: saved.membership,
             entries: VecDeque::new(),
             behind: saved.behind,
+            committed: saved.covered,
             control_index: 0,
             written_leader: None,
             void: Vec::new(),
@@ -124,6 +125,9 @@ impl ReplayedLog {
             }
             Control::Truncate { from } => self.state.truncate(from),
             Control::Behind(behind) => self.state.behind = behind,
+            Control::Committed(log_id) => {
+                self.state.committed = self.state.committed.max(Some(log_id))
+            }
             Control::Installed { log_id, membership } => self.install(log_id, membership),
         }
         Ok(None)
