@@ -392,6 +392,41 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_message_that_is_stored_again_survives_although_its_earlier_copy_was_dead() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let broker = crate::Broker::open(crate::BrokerOptions::new(dir.path())).await;
+        let broker = broker.expect("an empty directory opens");
+        let queue = broker
+            .node()
+            .new_queue(&crate::leftovers::tests::transient_queue());
+        let id = entry_id(41, 0);
+        let location = |offset| Location {
+            segment: 1,
+            offset,
+            len: 8,
+        };
+        let mut checkpoint = Vec::new();
+        queue.with_state(|state| {
+            state.ledger.dead_in_segment(id);
+            state.machine.restore(broker_core::queue::Entry {
+                id,
+                content: Content::Stored(location(32)),
+                bytes: 8,
+                priority: None,
+                persistent: true,
+                expires_at: None,
+                delivery_count: 0,
+                acquired_count: 0,
+            });
+            assert!(state.relocate(Tier::Durable, id, location(72)));
+            state.ledger.write(id.0, &mut checkpoint);
+        });
+        let checkpoint = crate::ledger::Checkpoint::read(&checkpoint).expect("it reads back");
+        assert!(!checkpoint.is_dead(id.0));
+        broker.shutdown().await.expect("it stops");
+    }
+
     #[test]
     fn attributes_come_back_as_they_went() {
         for attributes in [

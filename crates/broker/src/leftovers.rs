@@ -145,7 +145,7 @@ impl Content {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::sync::Arc;
 
     use amqp::Table;
@@ -160,7 +160,7 @@ mod tests {
 
     const BODY_BYTES: u32 = 1 << 10;
 
-    fn transient_queue() -> QueueRecord {
+    pub(crate) fn transient_queue() -> QueueRecord {
         QueueRecord {
             id: QueueId(7),
             vhost: VhostName::new("/"),

@@ -867,6 +867,12 @@ impl QueueState {
         match self.machine.moved(id, content) {
             Some(before) => {
                 self.memory.leaves(&before);
+                if tier == Tier::Durable {
+                    // An earlier copy may count as dead: an interrupted snapshot wrote it, and an
+                    // older snapshot replaced it before the log brought the message again. Only now
+                    // may that be undone, since all older live messages are in segments too.
+                    self.ledger.lives(id);
+                }
                 true
             }
             None => false,
