@@ -31,7 +31,11 @@ fn killed_standalone_node() -> BrokerProcess {
     for queue in QUEUES.repeat(10) {
         channel.take(queue).expect("A message.");
     }
-    // Its confirm also covers the removals before it.
+    // Nothing confirms a removal, so only a clean stop makes it certain.
+    broker.terminate();
+    broker.restart();
+    let channel = Connection::open(broker.address()).channel(1);
+    channel.confirm_select();
     publish(&channel, 99..100);
     broker.kill9();
     broker
