@@ -227,7 +227,8 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
     let is_metadata_critical = api.broker().metadata_group().is_some_and(|group| {
         let others = group.online.iter().filter(|node| **node != here).count();
         let members = &group.members;
-        members.len() > 1 && members.contains(&here) && others * 2 <= members.len()
+        // With fewer than three members every node is always needed, and waiting would not help.
+        members.len() > 2 && members.contains(&here) && others * 2 <= members.len()
     });
     answer(match queues.is_empty() {
         true if is_metadata_critical => Health {
