@@ -89,14 +89,28 @@ fn an_intact_node_stops_rather_than_follow_a_node_that_was_restored_from_an_olde
     copy_directory(trio.node(3).data_dir(), copy.path());
     trio.restart(&[1, 3]);
     fill(&trio, &spec, "q", 90);
+    let term = |trio: &Trio| {
+        let members = trio
+            .http(3)
+            .ok("GET", "/api/queues/quorum/%2F/q/status", None);
+        let members = members.as_array().expect("A list.").iter();
+        members.filter_map(|member| member["Term"].as_u64()).max()
+    };
+    let intact_term = term(&trio).expect("A term.");
     trio.terminate_nodes(&[1, 3]);
     trio.empty_disk(3);
     copy_directory(copy.path(), trio.node(3).data_dir());
     trio.restart(&[2, 3]);
     trio.channel(2).expect_ready("q", 10);
+    // The side with the earlier terms is the one that stops. Each restart raises them in all groups.
+    while term(&trio) < Some(intact_term + 6) {
+        trio.terminate_nodes(&[2, 3]);
+        trio.restart(&[2, 3]);
+        trio.channel(2).expect_ready("q", 10);
+    }
 
     trio.node(1)
-        .expect_unready_start(None, &[], "Another node was probably restored");
+        .expect_unready_start(None, &[], "restored from an older copy");
     trio.terminate_nodes(&[2, 3]);
     trio.restart_with(1, &["--forget-others", "ACCEPT-LOSS"]);
     trio.channel(1).expect_ready("q", 100);

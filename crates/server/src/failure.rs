@@ -120,10 +120,10 @@ pub(crate) enum Failure {
     Storage(String),
     /// The cluster's leader lacks entries that this node holds as committed.
     #[error(
-        "{0}. Another node was probably restored from an older copy. This node stopped so that it keeps \
-         the confirmed messages that the others lack. To keep them, stop the other nodes, start this one \
-         with `--forget-others ACCEPT-LOSS`, and let the others join with empty data directories. To keep \
-         what the others have instead, start this node with an empty data directory"
+        "{0}. A node was probably restored from an older copy, and each side may now have confirmed \
+         messages that the other lacks. This node stopped and discarded nothing. Stop all nodes and \
+         compare them with `sluicemq check-data`; then start the one to keep with \
+         `--forget-others ACCEPT-LOSS`, and let the others join with empty data directories"
     )]
     Diverged(String),
     /// The last writes of a stop failed.

@@ -5,11 +5,13 @@
 //! member that was behind, it can elect such a leader, and an intact member would then discard
 //! confirmed messages as if they had never been committed.
 //!
-//! So each member logs the last entry that it knows to be committed, a few times a second. Leader ids
-//! never decrease along a log. If the current leader has, at or before that entry's index, an entry
-//! of a *later* leader, its log cannot contain the committed entry. A leader's first entry shows this
-//! at once. Entries that were committed in the last moment before a crash are not covered, and neither is
-//! a leader that sends only a snapshot from beyond the committed entry.
+//! So each member logs the last entry that it knows to be committed, a few times a second, and
+//! compares what the current leader sends with its own log up to there. Where that part is purged, it
+//! uses the rule that leader ids never decrease along a log.
+//!
+//! Not detected are: entries committed in the last moment before a crash; a leader that sends only a
+//! snapshot from beyond the committed entry; and histories whose entries have the same ids, because
+//! the restored member let the same node lead the same term twice.
 
 use super::group::Shared;
 use super::types::{LogId, Vote};
@@ -19,9 +21,11 @@ use crate::machine::SnapshotMachine;
 /// How the reason begins with which a member stops.
 pub const DIVERGED: &str = "the cluster's history has diverged";
 
-/// Whether a log that holds `theirs` cannot hold `committed`.
-fn excludes(theirs: LogId, committed: LogId) -> bool {
-    theirs.index <= committed.index && theirs.leader_id > committed.leader_id
+/// Whether a log that holds `theirs` cannot hold `committed`. `own` is this member's entry at the
+/// index of `theirs`, unless that is purged.
+fn excludes(theirs: LogId, committed: LogId, own: impl FnOnce() -> Option<LogId>) -> bool {
+    theirs.index <= committed.index
+        && own().map_or(theirs.leader_id > committed.leader_id, |own| own != theirs)
 }
 
 impl<M: SnapshotMachine> Shared<M> {
@@ -38,7 +42,9 @@ impl<M: SnapshotMachine> Shared<M> {
         let Some(committed) = self.log.committed() else {
             return false;
         };
-        if self.log.vote() > Some(vote) || !entries.any(|theirs| excludes(theirs, committed)) {
+        let conflicts =
+            |theirs: LogId| excludes(theirs, committed, || self.log.log_id(theirs.index));
+        if self.log.vote() > Some(vote) || !entries.any(conflicts) {
             return false;
         }
         self.machine.fail(&format!(
@@ -54,14 +60,22 @@ mod tests {
     use super::super::types::LeaderId;
     use super::*;
 
+    fn entry(term: u64, index: u64) -> LogId {
+        LogId::new(LeaderId::new(term, 1), index)
+    }
+
     #[test]
-    fn only_a_later_leaders_entry_up_to_the_committed_index_excludes_it() {
-        let entry = |term, index| LogId::new(LeaderId::new(term, 1), index);
-        let committed = entry(3, 100);
-        assert!(excludes(entry(4, 100), committed));
-        assert!(excludes(entry(4, 11), committed));
-        for compatible in [entry(4, 101), entry(3, 100), entry(2, 11)] {
-            assert!(!excludes(compatible, committed), "{compatible}");
-        }
+    fn any_other_entry_up_to_the_committed_index_excludes_it() {
+        let excluded =
+            |theirs: LogId| excludes(theirs, entry(3, 100), || Some(entry(3, theirs.index)));
+        assert!(excluded(entry(4, 100)) && excluded(entry(2, 11)));
+        assert!(!excluded(entry(3, 100)) && !excluded(entry(4, 101)));
+    }
+
+    #[test]
+    fn in_the_purged_part_only_an_entry_of_a_later_leader_excludes_it() {
+        let excluded = |theirs| excludes(theirs, entry(3, 100), || None);
+        assert!(excluded(entry(4, 11)));
+        assert!(!excluded(entry(3, 11)) && !excluded(entry(2, 11)));
     }
 }

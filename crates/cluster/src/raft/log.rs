@@ -298,6 +298,15 @@ impl RaftLog {
         self.write_control(&Control::Behind(behind), None).await
     }
 
+    /// The id of the entry at this index, if the log still has it.
+    pub(super) fn log_id(&self, index: u64) -> Option<LogId> {
+        self.0
+            .state
+            .lock()
+            .get(index)
+            .map(|logged| logged.entry.log_id)
+    }
+
     /// The last entry that is known to be committed, from this run or an earlier one.
     pub(super) fn committed(&self) -> Option<LogId> {
         let applied = self.0.applied.get().and_then(|applied| *applied.borrow());
