@@ -2,6 +2,7 @@
 
 use integration_tests::{BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec};
 
+use crate::readiness::expect_readiness;
 use crate::trio::{SMALL, Trio};
 
 const QUEUES: [&str; 2] = ["quorum", "classic"];
@@ -61,6 +62,7 @@ fn a_standalone_node_grows_into_a_cluster_with_its_messages() {
     trio.expect_voters(["quorum".to_owned()].into_iter());
     trio.expect_equal_members(["quorum".to_owned()].into_iter());
 
+    (2..=3).for_each(|node| expect_readiness(&trio, node, 200, "ok"));
     trio.kill(1);
     trio.restart(&[1]);
     expect_bodies(&trio.channel(2), "classic", 10..120);

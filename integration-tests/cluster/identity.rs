@@ -6,6 +6,7 @@ use std::process::Command;
 use integration_tests::ports::free_addresses;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 
+use crate::readiness::expect_readiness;
 use crate::trio::Trio;
 
 /// Declares a queue through node 1 and fills it with confirmed messages.
@@ -29,6 +30,8 @@ fn grown_from_one_node() -> Trio {
     trio.start_one_more(&[1], &[]);
     trio.expect_voters(["q".to_owned()].into_iter());
     trio.expect_equal_members(["q".to_owned()].into_iter());
+    // Only then do they vote on the metadata too.
+    (2..=3).for_each(|node| expect_readiness(&trio, node, 200, "ok"));
     trio
 }
 
@@ -110,7 +113,7 @@ fn an_intact_node_stops_rather_than_follow_a_node_that_was_restored_from_an_olde
     }
 
     trio.node(1)
-        .expect_unready_start(None, &[], "restored from an older copy");
+        .start_until_logged(None, &[], "restored from an older copy");
     trio.terminate_nodes(&[2, 3]);
     trio.restart_with(1, &["--forget-others", "ACCEPT-LOSS"]);
     trio.channel(1).expect_ready("q", 100);

@@ -13,7 +13,7 @@ fn probe(trio: &Trio, node: u64, path: &str) -> Answer {
 }
 
 #[track_caller]
-fn expect_readiness(trio: &Trio, node: u64, status: u16, words: &str) {
+pub(crate) fn expect_readiness(trio: &Trio, node: u64, status: u16, words: &str) {
     expect_soon("the readiness probe", &(status, true), || {
         let answer = probe(trio, node, "/healthz/ready");
         (answer.status, answer.text.contains(words))

@@ -381,27 +381,36 @@ impl BrokerProcess {
         std::mem::swap(&mut self.data_dir, &mut other.data_dir);
     }
 
-    /// Starts another process with these settings and further options, and kills it once its log
-    /// holds `words`. It must not have become ready. `data_dir` replaces this broker's own.
+    /// Starts another process with these settings and further options, kills it once its log holds
+    /// `words`, and returns the log. `data_dir` replaces this broker's own.
     #[track_caller]
-    pub fn expect_unready_start(&self, data_dir: Option<&Path>, options: &[&str], words: &str) {
+    pub fn start_until_logged(
+        &self,
+        data_dir: Option<&Path>,
+        options: &[&str],
+        words: &str,
+    ) -> String {
         let log = BrokerLog::new();
         let mut command = self.command_in(data_dir.unwrap_or(self.data_dir.path()));
         let command = command.args(options).stderr(log.writer());
         let mut child = command.spawn().expect("The broker's binary must start.");
         let deadline = Instant::now() + READY_WITHIN;
-        let is_ready = |text: &str| text.lines().any(|line| line.starts_with("ready "));
-        let text = loop {
-            let text = log.since(0);
-            if text.contains(words) || is_ready(&text) || Instant::now() > deadline {
-                break text;
-            }
+        while !log.since(0).contains(words) && Instant::now() < deadline {
             std::thread::sleep(READY_LOOK_AGAIN);
-        };
+        }
         end(&mut child);
+        let text = log.since(0);
+        assert!(text.contains(words), "expected {words:?}; came:\n{text}");
+        text
+    }
+
+    /// As [`Self::start_until_logged`], for a process that must not become ready.
+    #[track_caller]
+    pub fn expect_unready_start(&self, data_dir: Option<&Path>, options: &[&str], words: &str) {
+        let text = self.start_until_logged(data_dir, options, words);
         assert!(
-            text.contains(words) && !is_ready(&text),
-            "expected {words:?}; came:\n{text}"
+            !text.lines().any(|line| line.starts_with("ready ")),
+            "{text}"
         );
     }
 

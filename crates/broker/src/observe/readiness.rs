@@ -55,10 +55,11 @@ impl Broker {
         let metadata = replication.metadata().map(|group| group.status());
         let queues = replication.groups().map(|group| group.status());
         for (group, status) in (0..).zip(metadata.into_iter().chain(queues)) {
-            // A node with an empty log learns from the leader whether it is a member.
-            let may_be_member =
-                status.members.is_empty() || status.members.contains(&replication.me());
-            if may_be_member && !status.votes {
+            let is_member = status.members.contains(&replication.me());
+            // Every node joins the metadata group. One with an empty log learns from the leader which
+            // other groups it is in.
+            let may_be_needed = is_member || group == 0 || status.members.is_empty();
+            if may_be_needed && !(is_member && status.votes) {
                 return Err(NotReady::CatchingUp { group });
             }
         }
