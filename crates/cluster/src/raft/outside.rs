@@ -125,6 +125,20 @@ impl<M: SnapshotMachine> Shared<M> {
             // Takes its time: the next look decides anew.
             return self.fall_behind("this member was removed").await;
         }
+        // Committed entries must be applied before the log is truncated. After a restart, openraft
+        // also counts the membership before the last as committed: the last could not have been
+        // proposed otherwise.
+        let committed = raft.with_raft_state(|state| {
+            let membership = *state.membership_state.committed().log_id();
+            state.committed.max(membership)
+        });
+        let Ok(committed) = committed.await else {
+            return;
+        };
+        if committed.is_some_and(|id| id.index >= applied) {
+            heartbeat(committed).await;
+            return;
+        }
         // The log is cut where a leader has another entry, and no leader ever had this one.
         heartbeat(Some(LogId::new(LeaderId::new(0, u64::MAX), applied))).await;
     }
