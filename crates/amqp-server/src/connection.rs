@@ -120,7 +120,7 @@ pub(crate) async fn serve_connection<R, W>(
         reader, writer, endpoint, &context, &shutdown,
     ));
     match opening.await {
-        Err(fault) => tracing::info!(%peer, reason = %fault, "connection not opened"),
+        Err(fault) => tracing::info!(%peer, reason = %fault, "connection handshake failed"),
         Ok(opened) => {
             let traits = &opened.traits;
             tracing::info!(
@@ -264,7 +264,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
                 Event::Signal(signal) => Box::pin(self.serving.signal(signal)).await,
                 Event::Tick => self.tick(gate),
                 Event::Read(Ok(0)) => Err(End::Dropped("client closed the socket".into())),
-                Event::Read(Err(error)) => Err(End::Dropped(format!("socket failed: {error}"))),
+                Event::Read(Err(error)) => Err(End::Dropped(format!("socket error: {error}"))),
                 Event::Read(Ok(count)) => {
                     self.session.received(count);
                     self.watch.heard();
@@ -275,7 +275,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
                 // What was read before the pause goes first.
                 Event::PauseEnded => self.turn().await,
                 Event::Stalled => Err(End::Dropped(format!(
-                    "client does not read: nothing could be written for {} s",
+                    "client is not reading from its socket: nothing could be written for {} s",
                     WRITE_STALL_MAX.as_secs()
                 ))),
             };
@@ -415,7 +415,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
             self.serving.rest();
         }
         match self.watch.check(reading) {
-            Pulse::Dead => Err(End::Dropped("client missed its heartbeats".into())),
+            Pulse::Dead => Err(End::Dropped("missed heartbeats from client".into())),
             Pulse::Alive => Ok(()),
         }
     }

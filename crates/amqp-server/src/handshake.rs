@@ -51,7 +51,7 @@ pub(crate) struct Opened<R, W> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeFault {
     /// The first eight octets do not ask for this protocol.
-    #[error("asked for another protocol: {0:?}")]
+    #[error("unsupported protocol header (expected AMQP 0-9-1): {0:?}")]
     OtherProtocol(ProtocolHeader),
     /// The client broke the protocol; it hears nothing.
     #[error("{0}")]
@@ -60,7 +60,7 @@ pub(crate) enum HandshakeFault {
     #[error("{}", .0.explanation())]
     OtherFrame(FrameFault),
     /// A method that is not due; likewise.
-    #[error("method {}/{} in connection state {state}", at.class, at.method)]
+    #[error("unexpected method {}/{} in connection state {state}", at.class, at.method)]
     OtherMethod { at: MethodId, state: &'static str },
     /// The client may not log in. It hears so only if it can bear that.
     #[error("login refused: {reason}")]
@@ -75,16 +75,16 @@ pub(crate) enum HandshakeFault {
     #[error("{}", .close.text)]
     Open { close: Close, heartbeat_s: u16 },
     /// The client changed its mind.
-    #[error("client closed before it opened")]
+    #[error("client closed the connection during the handshake")]
     ClosedByClient,
     /// The socket failed or ended.
-    #[error("socket failed: {0}")]
+    #[error("socket error: {0}")]
     Socket(#[from] std::io::Error),
     /// It took too long.
     #[error("handshake timed out")]
     TimedOut,
     /// The node stops.
-    #[error("node shuts down")]
+    #[error("the node is shutting down")]
     Shutdown,
 }
 
@@ -293,7 +293,7 @@ impl AwaitOpen {
             .connection_delay(&user, &vhost)
             .map_err(|refusal| refused(&refusal, tuned.heartbeat_s))?;
         if !delay.is_zero() {
-            tracing::info!(%user, %vhost, ?delay, "connections come too fast; this one waits");
+            tracing::info!(%user, %vhost, ?delay, "connection rate limit reached; delaying this connection");
             tokio::time::sleep(delay).await;
         }
         let outbox = Arc::new(FrameOutbox::new(tuned.frame_max));

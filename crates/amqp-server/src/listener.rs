@@ -53,7 +53,8 @@ impl Host {
         let opened = listener.and_then(TcpListener::from_std);
         opened
             .inspect_err(|error| {
-                tracing::error!(%address, %error, "clients cannot be let in again: free the address, and resume once more");
+                tracing::error!(%address, %error, "failed to resume the AMQP listener; free the address, then run `sluicectl \
+                    resume_listeners` again");
             })
             .ok()
     }
@@ -150,7 +151,7 @@ impl AmqpServer {
                         admit(&mut connections, &self.host, stream, peer, &shutdown);
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "accept failed");
+                        tracing::warn!(%error, "failed to accept a connection");
                         if socket::is_shortage(&error) {
                             tokio::time::sleep(SHORTAGE_PAUSE).await;
                         }
@@ -185,14 +186,15 @@ fn admit(
         tracing::warn!(
             %peer,
             limit = connections_max,
-            "connection refused: connection table full; raise `limits.max_connections` or the open files limit"
+            "connection refused: connection limit reached; raise `limits.max_connections` or \
+             the open files limit"
         );
         return;
     };
     let local = match socket::prepare(&stream).and_then(|()| stream.local_addr()) {
         Ok(local) => local,
         Err(error) => {
-            tracing::debug!(%peer, %error, "socket failed before the handshake");
+            tracing::debug!(%peer, %error, "socket error before the handshake");
             return;
         }
     };
@@ -270,7 +272,7 @@ async fn end_all(mut connections: JoinSet<()>, grace: Duration) {
         }
     };
     if tokio::time::timeout(grace, all_ended).await.is_err() {
-        tracing::warn!("connections did not end in time and are dropped");
+        tracing::warn!("dropped connections that did not close in time");
     }
 }
 

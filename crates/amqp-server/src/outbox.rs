@@ -91,10 +91,12 @@ pub(crate) struct FrameOutbox {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Loss {
     /// The socket failed.
-    #[error("socket failed: {0}")]
+    #[error("socket error: {0}")]
     Socket(io::Error),
     /// More than [`OUTBOX_BYTES_MAX`] wait.
-    #[error("client does not read: more than {OUTBOX_BYTES_MAX} bytes wait to be written")]
+    #[error(
+        "client is not reading from its socket: more than {OUTBOX_BYTES_MAX} bytes are waiting to be written"
+    )]
     Overfull,
 }
 

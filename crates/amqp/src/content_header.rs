@@ -13,7 +13,7 @@ pub const BASIC_CLASS_ID: u16 = 60;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContentHeaderFault {
     /// Shorter than its fixed fields. `FrameDecoder` lets no such frame through.
-    #[error("the content header is cut short")]
+    #[error("the content header is truncated")]
     Truncated,
     /// RabbitMQ answers 541 `INTERNAL_ERROR`.
     #[error(transparent)]

@@ -18,7 +18,7 @@ const RESERVED_BYTES_MAX: usize = 4096;
 
 /// A short string was asked for from more than [`SHORT_STRING_BYTES_MAX`] bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{bytes} bytes do not fit a short string")]
+#[error("{bytes} bytes exceed the 255-byte limit of a short string")]
 pub struct ShortStringTooLong {
     /// The length that was asked for.
     pub bytes: usize,

@@ -13,13 +13,13 @@ use crate::wire::Reader;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertyError {
     /// Flag bit 0 announces a second flag word, which no property needs.
-    #[error("the property flags are continued")]
+    #[error("the property flags have the continuation bit set, which is not supported")]
     Continued,
     /// A field reaches beyond the block.
-    #[error("the property block is cut short")]
+    #[error("the property block is truncated")]
     Truncated,
     /// Bytes are left after the last field.
-    #[error("{bytes} bytes follow the last property")]
+    #[error("unexpected data after the last property (length {bytes})")]
     Overlong {
         /// How many.
         bytes: usize,

@@ -25,7 +25,7 @@ const TRUSTED_DEPTH_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
     /// A length or a fixed-size value reaches beyond the bytes that are there.
-    #[error("the table is cut short")]
+    #[error("the table is truncated")]
     Truncated,
     /// Nested deeper than [`TABLE_DEPTH_MAX`].
     #[error("the table is nested deeper than the limit of {TABLE_DEPTH_MAX} levels")]

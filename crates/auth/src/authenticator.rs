@@ -78,19 +78,19 @@ pub enum AuthOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthRefusal {
     /// The mechanism does not exist or is not on offer.
-    #[error("mechanism {mechanism:?} is not on offer")]
+    #[error("authentication mechanism {mechanism:?} is not enabled")]
     MechanismNotOffered {
         /// Its name as the client gave it.
         mechanism: String,
     },
     /// EXTERNAL without a certificate that holds a name.
-    #[error("the client shows no certificate with a name that `tls.login_from` asks for")]
+    #[error("the client did not present a certificate with the name that `tls.login_from` selects")]
     NoCertificateName,
     /// The response does not have the mechanism's form.
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// There is no such user.
-    #[error("there is no user {user:?}")]
+    #[error("user {user:?} does not exist")]
     UnknownUser {
         /// The name; octets that are no UTF-8 are replaced.
         user: String,
@@ -108,7 +108,9 @@ pub enum AuthRefusal {
         user: String,
     },
     /// The user may come from this machine only.
-    #[error("user {user:?} may log in from a loopback address only, but came from {peer}")]
+    #[error(
+        "user {user:?} can only connect via localhost (a loopback address), but connected from {peer}"
+    )]
     LoopbackOnly {
         /// The name.
         user: String,

@@ -61,7 +61,7 @@ pub enum FirstUserError {
     /// The file is empty or far too large for what it should hold.
     #[error(
         "environment variable {variable}_FILE: {} is empty or larger than \
-         {FIRST_USER_FILE_BYTES_MAX} bytes; it must hold the value alone", path.display()
+         {FIRST_USER_FILE_BYTES_MAX} bytes; it must contain only the value", path.display()
     )]
     NotAValue {
         /// The variable without `_FILE`.
@@ -215,7 +215,7 @@ mod tests {
             empty.to_string(),
             format!(
                 "environment variable RABBITMQ_DEFAULT_USER_FILE: {path} is empty or larger than \
-                 65536 bytes; it must hold the value alone"
+                 65536 bytes; it must contain only the value"
             )
         );
     }

@@ -54,13 +54,15 @@ impl std::fmt::Debug for Claim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// PLAIN: not a zero octet, a name, a zero octet and a password.
-    #[error("a PLAIN response is a zero octet, the name, a zero octet and the password")]
+    #[error(
+        "malformed PLAIN response: expected a zero byte, the user name, a zero byte and the password"
+    )]
     Plain,
     /// AMQPLAIN: not the entries of a field table.
-    #[error("an AMQPLAIN response is a field table without its length")]
+    #[error("malformed AMQPLAIN response: expected a field table without its length prefix")]
     NoTable,
     /// AMQPLAIN: a field is missing or no string.
-    #[error("an AMQPLAIN response has the string fields LOGIN and PASSWORD")]
+    #[error("malformed AMQPLAIN response: expected the string fields LOGIN and PASSWORD")]
     NoField,
 }
 

@@ -86,7 +86,10 @@ const SALT_BYTES: usize = 4;
 
 /// A stored hash that is not base64 of a salt and a hash of the algorithm's length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the stored password hash is not base64 of a 4-byte salt and a hash of its algorithm")]
+#[error(
+    "the stored password hash is invalid: expected the base64 encoding of a 4-byte salt and a hash \
+    of the user's hashing algorithm; set the password again"
+)]
 pub struct UnreadableHash;
 
 impl HashedPassword {

@@ -59,7 +59,7 @@ pub enum Refusal {
     #[error("fast reply consumer does not exist")]
     ReplyConsumerMissing,
     /// A message for the broker itself is not as it has to be.
-    #[error("message for exchange '{exchange}' not understood: {why}")]
+    #[error("invalid message for exchange '{exchange}': {why}")]
     DoorMessage { exchange: Box<str>, why: Box<str> },
     /// `tx.select` on a confirming channel.
     #[error("cannot switch from confirm to tx mode")]
@@ -107,7 +107,8 @@ pub enum Refusal {
     LoginRefused { mechanism: Box<str> },
     /// A node that was forgotten asks to be let in.
     #[error(
-        "node {node} was forgotten by this cluster: let it in again with 'sluicectl cluster join', or give it an empty data folder and a number that was never used"
+        "node {node} was removed from this cluster: allow it to rejoin with 'sluicectl cluster \
+         join', or give it an empty data directory and a node number that was never used"
     )]
     NodeForgotten { node: NodeId },
     /// An object that a policy file owns is not changed by anybody else.
@@ -288,7 +289,7 @@ pub enum Refusal {
     )]
     NestedTooDeep { what: Box<str> },
     /// A plain value that holds NaN or an infinity, which cannot be stored.
-    #[error("{what} holds NaN or an infinite number; use a finite number or a string")]
+    #[error("{what} contains NaN or an infinite number; use a finite number or a string")]
     NumberNotFinite { what: Box<str> },
     /// An empty queue name on a channel that declared none.
     #[error("no previously declared queue")]

@@ -255,7 +255,7 @@ impl<'de> Visitor<'de> for TermVisitor {
     type Value = Term;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a plain value")
+        f.write_str("a JSON value")
     }
 
     fn visit_unit<E>(self) -> Result<Term, E> {

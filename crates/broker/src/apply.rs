@@ -176,7 +176,7 @@ impl QueueGroup {
         let Some(at) = entry.at else {
             tracing::error!(
                 index = entry.index,
-                "a committed batch has no place on disk"
+                "failed to store a committed batch: it has no position in the journal"
             );
             return;
         };
@@ -201,7 +201,7 @@ impl QueueGroup {
             queue.tell_kept(node);
         }
         if let Err(error) = kept {
-            tracing::error!(index = entry.index, %error, "a committed batch cannot be read");
+            tracing::error!(index = entry.index, %error, "failed to read a committed batch");
         }
     }
 
@@ -223,7 +223,7 @@ impl QueueGroup {
         let mut commands = match Commands::of(&entry.payload) {
             Ok(commands) => commands,
             Err(fault) => {
-                tracing::error!(index = entry.index, %fault, "a committed batch cannot be read");
+                tracing::error!(index = entry.index, %fault, "failed to read a committed batch");
                 return contents;
             }
         };
@@ -253,7 +253,7 @@ impl QueueGroup {
                         .note(entry.at, self.stream, entry.index, QueueId(queue));
                 }
                 Err(fault) => {
-                    tracing::error!(index = entry.index, %fault, "a committed batch cannot be read");
+                    tracing::error!(index = entry.index, %fault, "failed to read a committed batch");
                     break;
                 }
             }
@@ -382,7 +382,7 @@ impl StateMachine for QueueGroup {
         tracing::warn!(
             publishes = origin::messages(&origins),
             ?why,
-            "publishes are abandoned"
+            "rejected pending publishes: the replica group did not confirm their commit"
         );
         origin::tell(&node, &origins, |_| Verdict::Rejected);
     }

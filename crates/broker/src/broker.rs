@@ -125,10 +125,10 @@ impl Broker {
                 return;
             };
             if node.is_none() {
-                tracing::error!(%refusal, "transient queues of the last run stay");
+                tracing::error!(%refusal, "failed to delete the transient queues of the previous run");
                 return;
             }
-            tracing::warn!(%refusal, "the node waits for others of its cluster before it serves");
+            tracing::warn!(%refusal, "waiting for a majority of the cluster before accepting clients");
             tokio::time::sleep(MAJORITY_LOOK).await;
         }
     }
@@ -154,7 +154,11 @@ impl Broker {
             .map_err(OpenError::Thread)?;
         let journal = node.storage.start(replayed, commits.clone())?;
         let refused = |waiting: usize, why: &str| {
-            tracing::error!(waiting, why, "a batch is refused by its group");
+            tracing::error!(
+                waiting,
+                why,
+                "failed to write a batch: its replica group rejected it"
+            );
         };
         if let Some(replication) = &node.replication {
             replication.open(&node, &journal, &commits)?;

@@ -130,5 +130,7 @@ fn last_indexes(node: &Node) -> Result<Vec<(StreamId, u64)>, ConvertError> {
     let groups = (1..=node.options.groups)
         .map(|group| Some((stream_of(group), node.groups.status(group)?.last_index)));
     let indexes: Option<Vec<_>> = groups.chain([metadata]).collect();
-    indexes.ok_or_else(|| ConvertError::Failed("the state of a group cannot be read".to_owned()))
+    indexes.ok_or_else(|| {
+        ConvertError::Failed("failed to read the state of a replica group".to_owned())
+    })
 }

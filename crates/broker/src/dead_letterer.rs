@@ -310,7 +310,8 @@ impl Letter<'_> {
         let cycle = dead_letter::is_cycle(self.headers, to.name.as_str());
         if cycle {
             tracing::warn!(vhost = %from.vhost, from = %from.name, to = %to.name,
-                "a dead letter went round in a cycle and is dropped");
+                "dropped a dead-lettered message: dead-letter cycle detected; check the \
+                 dead-letter exchanges of these queues");
         }
         cycle
     }

@@ -132,7 +132,7 @@ pub(crate) fn release(
     }
     let route = Route::routed(node, &store.vhost, &routed);
     if route.is_empty() {
-        tracing::debug!(vhost = %store.vhost, %exchange, "a delayed message has no route");
+        tracing::debug!(vhost = %store.vhost, %exchange, "dropped an unroutable delayed message");
         store.dead_lettered(node, job.entry, Ok(()));
         return Ok(());
     }

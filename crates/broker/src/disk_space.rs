@@ -53,7 +53,7 @@ impl DiskSpace {
             Ok(free_bytes) => self.found(node, free_bytes),
             // What is written now goes to files that nobody will find.
             Err(error) if error.is_not_found() => node.fail(&error.to_string()),
-            Err(error) => tracing::warn!(%error, "free disk space is not known"),
+            Err(error) => tracing::warn!(%error, "failed to determine free disk space"),
         }
         self.sample(node, now);
     }
@@ -72,17 +72,20 @@ impl DiskSpace {
                 free_bytes,
                 limit_bytes,
                 reserve_bytes = RESERVE_FOR_ACKS_BYTES,
-                "MST-1008 : Store overfull, flow control will be enforced (disk alarm: publishers wait until more is free, consumers and acks go on)"
+                "MST-1008 : Store overfull, flow control will be enforced (disk alarm set: \
+                 publishers are blocked until disk space is freed; deliveries and acks \
+                 continue)"
             );
         } else {
             tracing::info!(
                 free_bytes,
                 limit_bytes,
-                "MST-1009 : Store overfull condition cleared (disk alarm is over: publishers go on)"
+                "MST-1009 : Store overfull condition cleared (disk alarm cleared: it no longer \
+                 blocks publishers)"
             );
         }
         if let Err(error) = node.storage.be_frugal(low) {
-            tracing::warn!(%error, "journal files that are not needed stay");
+            tracing::warn!(%error, "failed to delete unused journal files");
         }
         node.tell_alarms_over();
     }

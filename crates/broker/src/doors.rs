@@ -62,16 +62,15 @@ impl Door {
                 .as_i64()
                 .and_then(|number| u64::try_from(number).ok())
                 .map(Some)
-                .ok_or_else(|| fault(&format!("header '{name}' is no whole number"))),
+                .ok_or_else(|| fault(&format!("header '{name}' must be a non-negative integer"))),
         };
         let tag = number(TAG_HEADER)?
             .ok_or_else(|| fault(&format!("header '{TAG_HEADER}' is missing")))?;
         let channel = number(CHANNEL_HEADER)?.unwrap_or(holder.number.into());
         let reason = match self {
             Door::Deadline => "",
-            Door::Reason => {
-                std::str::from_utf8(publish.body).map_err(|_| fault("the body is no UTF-8 text"))?
-            }
+            Door::Reason => std::str::from_utf8(publish.body)
+                .map_err(|_| fault("the body is not valid UTF-8"))?,
         };
         let channels = holder.session.channels.lock();
         let named = channels.iter().find(|of| u64::from(of.number) == channel);

@@ -32,8 +32,8 @@ pub enum OpenError {
     },
     /// The metadata is older than the messages: to go on would delete them.
     #[error(
-        "there are messages of queue number {queue}, and the stored metadata has never heard of it: \
-         the file `checkpoints` is not the one that belongs to them"
+        "found messages of queue number {queue}, which is not in the stored metadata: the file \
+         `checkpoints` does not match the other data files"
     )]
     OldMetadata {
         /// The queue's number.
@@ -47,8 +47,8 @@ pub enum OpenError {
     },
     /// The operator's fault: queues live in groups that would not be there.
     #[error(
-        "`quorum.groups` is {configured}, but stored queues are spread over at least {needed} groups; it may \
-         grow between starts, not shrink: set it to {needed} or more"
+        "`quorum.groups` is {configured}, but stored queues are spread over at least {needed} \
+         groups; it can be increased but not decreased: set it to {needed} or more"
     )]
     FewerGroups {
         /// What the options say.
@@ -60,7 +60,7 @@ pub enum OpenError {
     #[error(transparent)]
     Log(#[from] cluster::LogFault),
     /// A replica group does not start.
-    #[error("the replica group of stream {stream} does not start: {why}")]
+    #[error("failed to start the replica group of journal stream {stream}: {why}")]
     Group {
         /// The group's stream in the journal.
         stream: u32,
@@ -68,7 +68,10 @@ pub enum OpenError {
         why: String,
     },
     /// The data is a cluster's, the configuration is not.
-    #[error("the data directory belongs to a node of a cluster: set cluster.nodes as it was")]
+    #[error(
+        "the data directory belongs to a node of a cluster, but `cluster.nodes` is not set; restore \
+        its previous value"
+    )]
     Clustered,
     /// The configuration is a cluster's, the data is not.
     #[error("the data directory belongs to a standalone node, but `cluster.nodes` is set")]

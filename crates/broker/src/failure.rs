@@ -15,7 +15,7 @@ impl Failure {
     /// The first reason stays.
     pub(crate) fn fail(&self, why: &str) {
         if self.why.set(why.to_owned()).is_ok() {
-            tracing::error!(why, "the node stops taking work");
+            tracing::error!(why, "the node failed and no longer accepts work");
         }
         self.failed.notify_waiters();
     }

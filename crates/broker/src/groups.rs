@@ -165,7 +165,11 @@ pub(crate) fn staging_of(
     let refusing = node.clone();
     Staging::new(group, move |batch, why| {
         let waiting = origin::messages(&batch.contexts);
-        tracing::error!(waiting, why, "a batch is refused by its group");
+        tracing::error!(
+            waiting,
+            why,
+            "failed to write a batch: its replica group rejected it"
+        );
         if let Some(node) = refusing.upgrade() {
             let bytes = crate::replication::message_bytes(&batch.payload);
             node.pressure.remove(bytes);

@@ -37,7 +37,7 @@ impl Broker {
             match (&change, missing_feature(&refusal)) {
                 (MetadataChange::DeclareQueue(wanted), Some(feature)) => {
                     let QueueDeclaration { vhost, queue, .. } = wanted;
-                    tracing::warn!(%vhost, %queue, feature, "an import passes over a queue");
+                    tracing::warn!(%vhost, %queue, feature, "skipped a queue in the imported definitions: it uses an unsupported feature");
                     skipped.push((vhost.clone(), queue.clone()));
                 }
                 _ => {

@@ -25,7 +25,7 @@ pub enum AcceptError {
     Storage(#[from] StorageError),
     /// The directory belongs to a member of a cluster.
     #[error(
-        "the data directory belongs to a member of a cluster, which must not go on with a part of its data"
+        "the data directory belongs to a member of a cluster, which must not run with incomplete data"
     )]
     Clustered,
     /// Without the metadata, the remaining messages cannot be assigned to their queues.
@@ -121,7 +121,8 @@ pub(crate) fn explain(dir: &Path, error: StorageError) -> OpenError {
     let (named, others) = losses.split_at(losses.len().min(NAMED_MAX));
     let mut files = describe(&known, named);
     if !others.is_empty() {
-        files.push(format!("and {} more files", others.len()));
+        let noun = if others.len() == 1 { "file" } else { "files" };
+        files.push(format!("and {} more {noun}", others.len()));
     }
     OpenError::Lost { files }
 }
@@ -164,7 +165,8 @@ fn any_queue(metadata: &Metadata) -> String {
     let others = names.len().saturating_sub(NAMED_MAX);
     names.truncate(NAMED_MAX);
     if others > 0 {
-        names.push(format!("{others} more queues"));
+        let noun = if others == 1 { "queue" } else { "queues" };
+        names.push(format!("{others} more {noun}"));
     }
     names.insert(0, "possibly definitions and any durable queue".to_owned());
     names.join(", ")

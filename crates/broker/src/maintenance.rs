@@ -66,7 +66,10 @@ impl Broker {
     /// Takes the node out of service: no client stays or comes in, and other members lead what it led. Done when
     /// they do, or have not within seconds.
     pub async fn drain(&self) {
-        tracing::warn!("the node is drained: clients are sent away, other nodes lead its queues");
+        tracing::warn!(
+            "entering maintenance mode: closing client connections and transferring queue \
+            leadership to other nodes"
+        );
         self.node().set_drained(true);
         let reason = REASON.into();
         let refusal = Refusal::ClosedByOperator { reason };
@@ -79,7 +82,7 @@ impl Broker {
 
     /// Puts the node back into service. It takes its share of the queues again by itself.
     pub fn revive(&self) {
-        tracing::info!("the node is back in service");
+        tracing::info!("left maintenance mode; the node is back in service");
         self.node().set_drained(false);
     }
 }

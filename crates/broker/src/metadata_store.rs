@@ -149,7 +149,7 @@ impl MetadataStore {
                 batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
                 batch.extend_from_slice(&bytes);
             }),
-            Err(error) => tracing::error!(%error, "a change of the metadata cannot be written"),
+            Err(error) => tracing::error!(%error, "failed to encode a metadata change"),
         }
         receiver
     }
@@ -184,9 +184,10 @@ impl MetadataStore {
                     each(&change, outcome, asked);
                 }
                 Err(error) => {
-                    tracing::error!(index, %error, "a change of the metadata cannot be read");
-                    let what =
-                        format!("the change cannot be read back and was not applied: {error}");
+                    tracing::error!(index, %error, "failed to decode a metadata change");
+                    let what = format!(
+                        "the metadata change cannot be decoded and was not applied: {error}"
+                    );
                     each(
                         &MetadataChange::DropTransient { node: None },
                         Err(Refusal::Broken { what: what.into() }),
@@ -196,7 +197,7 @@ impl MetadataStore {
             }
         }
         if !rest.is_empty() {
-            tracing::error!(index, "a change of the metadata is cut short");
+            tracing::error!(index, "failed to decode a metadata change: it is truncated");
         }
     }
 
@@ -225,7 +226,7 @@ impl MetadataStore {
         match serde_json::to_writer(out, &snapshot) {
             Ok(()) => Some(state.applied),
             Err(error) => {
-                tracing::error!(%error, "the metadata cannot be written");
+                tracing::error!(%error, "failed to encode the metadata checkpoint");
                 None
             }
         }
@@ -349,7 +350,7 @@ impl StateMachine for MetadataMachine {
         tracing::warn!(
             changes = waiting.len(),
             ?why,
-            "changes of the metadata are abandoned"
+            "abandoned pending metadata changes: the metadata group did not confirm their commit"
         );
         if let Some(node) = self.node.upgrade()
             && let Some(asking) = &node.metadata.asking

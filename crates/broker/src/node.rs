@@ -289,7 +289,7 @@ impl Node {
                     (target == queue.id.0).then(|| queue.clone())
                 });
                 if let Err(error) = kept {
-                    tracing::error!(queue = %queue.name, %error, "a batch cannot be read");
+                    tracing::error!(queue = %queue.name, %error, "failed to read a batch that arrived before its queue was declared");
                 }
             }
             self.publish_queue(queue.clone());
@@ -523,7 +523,7 @@ impl Node {
             .await
         {
             tracing::warn!(connection = connection.0, %refusal,
-                "exclusive queues of a closed connection stay");
+                "failed to delete the exclusive queues of a closed connection");
         }
     }
 
@@ -578,10 +578,10 @@ impl Node {
     /// What the disk says of a message that could not be read.
     pub(crate) fn why_unreadable(&self, store: StoreId, content: &Content) -> String {
         let Some((tier, location)) = content.place() else {
-            return "its bytes are no message".to_owned();
+            return "the stored bytes are not a valid message".to_owned();
         };
         match self.storage.tier(tier).read(store, location) {
-            Ok(_) => "it can be read again by now".to_owned(),
+            Ok(_) => "the read error was temporary; the message is readable again".to_owned(),
             Err(error) => error.to_string(),
         }
     }
@@ -595,7 +595,7 @@ impl Node {
         match self.storage.tier(tier).read(store, location) {
             Ok(bytes) => Some(LoadedBlob::read(bytes)),
             Err(error) => {
-                tracing::error!(%store, %error, "a message cannot be read from its segment");
+                tracing::error!(%store, %error, "failed to read a message from its segment file");
                 None
             }
         }

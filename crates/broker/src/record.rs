@@ -278,13 +278,13 @@ impl Ids<'_> {
 /// The batch is not one that this version of the broker wrote.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum BatchFault {
-    #[error("batch version {0} is not known")]
+    #[error("unknown batch version {0}")]
     Version(u8),
-    #[error("batch is cut short at octet {0}")]
+    #[error("batch is truncated at byte {0}")]
     Truncated(usize),
-    #[error("a message stands in no known way at octet {0}")]
+    #[error("unknown message state at byte {0}")]
     Standing(usize),
-    #[error("unknown command {command} at octet {at}")]
+    #[error("unknown command {command} at byte {at}")]
     UnknownCommand { command: u8, at: usize },
 }
 

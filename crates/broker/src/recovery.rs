@@ -167,7 +167,7 @@ fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<Content>) {
         state.memory.enters(&content);
         state.arrived.add(Load::of(bytes, content.resident_len()));
     } else {
-        tracing::debug!(queue = %queue.name, entry = id.0, "an entry was restored before");
+        tracing::debug!(queue = %queue.name, entry = id.0, "skipped a message that was already restored");
     }
 }
 
@@ -201,7 +201,7 @@ pub(crate) fn restore_batch(
 ) -> Result<(), OpenError> {
     let unreadable = |what: &str| OpenError::Unreadable {
         what: format!(
-            "journal file {} at {} ({what})",
+            "journal file {} at offset {} ({what})",
             record.at.file, record.at.offset
         ),
     };
@@ -244,7 +244,7 @@ pub(crate) fn restore_batch(
                         continue;
                     }
                     let bytes = &batch.bytes[blob_at as usize..][..blob_len as usize];
-                    let blob = Blob::parse(bytes).ok_or_else(|| unreadable("a message"))?;
+                    let blob = Blob::parse(bytes).ok_or_else(|| unreadable("invalid message"))?;
                     let expiration = meta.expires_at.map(|at| at.since(meta.published_at));
                     let mut entry = Entry {
                         id,

@@ -507,7 +507,10 @@ impl Replication {
             return None;
         }
         if early.count >= EARLY_BATCHES_MAX {
-            tracing::error!(queue = queue.0, "a batch for an unknown queue is left out");
+            tracing::error!(
+                queue = queue.0,
+                "dropped a batch for an unknown queue: too many batches are waiting for queue declarations"
+            );
             return None;
         }
         early.count += 1;

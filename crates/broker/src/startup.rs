@@ -24,8 +24,8 @@ impl Startup {
         match missing.is_empty() {
             true => "the node is starting: it is catching up with its cluster".to_owned(),
             false => format!(
-                "the node is starting: it is waiting for a majority of its cluster and has no link to {}; \
-                 its log says why",
+                "the node is starting: it is waiting for a majority of its cluster and is not \
+                 connected to {}; see its log for the reason",
                 missing.join(", ")
             ),
         }

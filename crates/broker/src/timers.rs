@@ -63,7 +63,8 @@ pub(crate) async fn run(timers: Arc<Timers>, node: Weak<Node>) {
         let (now, has_jumped) = watch.look();
         if has_jumped {
             tracing::warn!(
-                "the clock was set: timeouts of deliveries and of unused queues begin anew; messages expire by the new time"
+                "the system clock changed: restarted consumer timeouts and queue expiry timers; \
+                 message TTLs follow the new time"
             );
             alive
                 .all_queues()

@@ -81,7 +81,7 @@ pub enum TlsError {
         fault: FileFault,
     },
     /// A cipher suite that the library does not have.
-    #[error("there is no cipher suite {name}; those that can be used are {}", known.join(", "))]
+    #[error("unknown cipher suite {name}; the supported suites are {}", known.join(", "))]
     CipherSuite {
         /// Its name.
         name: String,
@@ -89,7 +89,10 @@ pub enum TlsError {
         known: Vec<String>,
     },
     /// Clients shall show certificates, and nothing says which are good.
-    #[error("clients' certificates are asked for, but no authorities to check them against")]
+    #[error(
+        "client certificates are enabled, but there are no CA certificates to verify them against; \
+        set `tls.client_authorities`"
+    )]
     NoAuthorities,
     /// What was chosen does not go together.
     #[error("{0}")]
@@ -113,8 +116,8 @@ impl fmt::Display for FileFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreadable(why) => write!(f, "cannot be read: {why}; check path and permissions"),
-            Self::Lacks(what) => write!(f, "holds no {what} in PEM form"),
-            Self::OtherKey => f.write_str("is not the private key of the certificate"),
+            Self::Lacks(what) => write!(f, "contains no {what} in PEM format"),
+            Self::OtherKey => f.write_str("the private key does not match the certificate"),
             Self::Refused(why) => f.write_str(why),
         }
     }

@@ -103,7 +103,7 @@ async fn get(on: &mut Call<'_>, call: &basic::Get) -> Outcome {
         on.outbox.get_ok(on.number, &get_ok, &view);
     });
     answered.ok_or_else(|| Refusal::Broken {
-        what: "a stored message does not read back".into(),
+        what: "failed to read a stored message".into(),
     })?;
     Ok(())
 }

@@ -95,7 +95,7 @@ fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), 
         return Ok((method, other.table));
     }
     Err(HandshakeFault::Protocol(
-        "method of another class before the connection is open".into(),
+        "expected a method of class 'connection' during the handshake".into(),
     ))
 }
 

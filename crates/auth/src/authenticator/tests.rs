@@ -88,16 +88,17 @@ fn refusals_say_why_to_the_log() {
         ),
         ("\0alice\0", "wrong password for user \"alice\""),
         ("\0empty\0", "wrong password for user \"empty\""),
-        ("\0nobody\0x", "there is no user \"nobody\""),
-        ("\0\0", "there is no user \"\""),
+        ("\0nobody\0x", "user \"nobody\" does not exist"),
+        ("\0\0", "user \"\" does not exist"),
         (
             "\0certificate\0",
             "user \"certificate\" has no password and cannot log in with one",
         ),
         (
             "\0damaged\0x",
-            "user \"damaged\" cannot log in: the stored password hash is not base64 of a 4-byte \
-             salt and a hash of its algorithm",
+            "user \"damaged\" cannot log in: the stored password hash is invalid: expected the \
+             base64 encoding of a 4-byte salt and a hash of the user's hashing algorithm; set the \
+             password again",
         ),
         (
             "\0strange\0x",
@@ -147,7 +148,7 @@ fn loopback_users_come_from_this_machine_only() {
     assert!(refusal.is_access_refused());
     assert_eq!(
         refusal.to_string(),
-        "user \"guest\" may log in from a loopback address only, but came from 192.0.2.7"
+        "user \"guest\" can only connect via localhost (a loopback address), but connected from 192.0.2.7"
     );
 }
 
@@ -235,7 +236,7 @@ fn what_is_not_on_offer_is_a_fault_of_form() {
         assert!(!refusal.is_access_refused());
         assert_eq!(
             refusal.to_string(),
-            format!("mechanism {mechanism:?} is not on offer")
+            format!("authentication mechanism {mechanism:?} is not enabled")
         );
     }
 }

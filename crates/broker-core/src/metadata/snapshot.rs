@@ -245,7 +245,7 @@ impl Metadata {
         let target = into.target(&binding.destination);
         let (Some(source), Some(target)) = (source, target) else {
             return Err(Refusal::Broken {
-                what: format!("a stored binding of vhost '{vhost}' has no ends: {binding:?}")
+                what: format!("the source or destination of a stored binding in vhost '{vhost}' does not exist: {binding:?}")
                     .into(),
             });
         };

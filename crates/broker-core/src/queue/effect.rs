@@ -272,10 +272,10 @@ pub enum QueueFault {
     #[error("basic.get is not supported on a quorum queue with a single active consumer")]
     SingleActiveConsumerGet,
     /// `CONSUMERS_PER_QUEUE_MAX` is reached.
-    #[error("the queue has as many consumers as it can have")]
+    #[error("the queue has reached its consumer limit")]
     TooManyConsumers,
     /// The caller gave an id that a consumer of the queue has.
-    #[error("the queue has a consumer of this id")]
+    #[error("the queue already has a consumer with this id")]
     ConsumerExists,
     /// Its deletion is decided.
     #[error("the queue is being deleted")]

@@ -114,7 +114,7 @@ fn what_is_not_allowed_is_403() {
             why: "header 'delivery-tag' is missing".into(),
         },
         406,
-        "message for exchange 'sluicemq.deadline' not understood: header 'delivery-tag' is missing",
+        "invalid message for exchange 'sluicemq.deadline': header 'delivery-tag' is missing",
     );
     on_channel(
         Refusal::DefaultExchange,

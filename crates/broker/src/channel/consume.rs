@@ -366,12 +366,12 @@ fn refusal(fault: QueueFault, queue: &Arc<Queue>) -> Refusal {
             Refusal::SingleActiveConsumerGet { queue: name, vhost }
         }
         QueueFault::TooManyConsumers => Refusal::TableFull {
-            what: "consumers of a queue".into(),
+            what: "per-queue consumer".into(),
             limit: broker_core::queue::CONSUMERS_PER_QUEUE_MAX as u64,
         },
         QueueFault::BeingDeleted => Refusal::QueueNotFound { queue: name, vhost },
         QueueFault::ConsumerExists => Refusal::Broken {
-            what: "a consumer id was given out twice".into(),
+            what: "duplicate consumer id; this is a bug, please report it".into(),
         },
     }
 }

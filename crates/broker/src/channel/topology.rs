@@ -357,7 +357,7 @@ impl Channel {
                 .declared_queue()
                 .cloned()
                 .ok_or_else(|| Refusal::Broken {
-                    what: "a declaration had no outcome".into(),
+                    what: "queue.declare returned no queue; this is a bug, please report it".into(),
                 })?;
             tries += 1;
             match self.declared(&record).await {

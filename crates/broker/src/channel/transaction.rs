@@ -45,7 +45,7 @@ impl Channel {
         if self.transaction_bytes + bytes > TRANSACTION_BYTES_MAX {
             let limit = TRANSACTION_BYTES_MAX as u64;
             return Err(Refusal::TableFull {
-                what: "transaction bytes".into(),
+                what: "transaction size (bytes)".into(),
                 limit,
             });
         }

@@ -124,10 +124,11 @@ impl Alarms {
             tracing::warn!(
                 used_bytes,
                 limit_bytes,
-                "memory alarm: publishers wait until less is used"
+                "memory alarm set: publishers are blocked until memory use falls below \
+                 `memory.high_watermark`"
             );
         } else {
-            tracing::info!(used_bytes, "memory alarm is over");
+            tracing::info!(used_bytes, "memory alarm cleared");
         }
     }
 
@@ -184,8 +185,11 @@ impl Alarms {
     /// The producers' part of the memory is full for good, or not any more.
     pub(crate) fn set_pool_full(&self, full: bool) {
         match (self.set(POOL, full), full) {
-            (true, true) => tracing::warn!("memory of publishers is full: all of them wait"),
-            (true, false) => tracing::info!("memory of publishers has room again"),
+            (true, true) => tracing::warn!(
+                "memory for queued messages is full (`memory.producer_percent`): all publishers are \
+                blocked until messages are consumed"
+            ),
+            (true, false) => tracing::info!("memory for queued messages is no longer full"),
             _ => {}
         }
     }

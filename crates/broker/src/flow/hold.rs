@@ -279,7 +279,7 @@ impl Holder {
             HoldEffect::Ignored => {
                 node.flow.tally.ignored(self.product());
                 tracing::warn!(
-                    "{} the client publishes on after channel.flow; it is not asked again",
+                    "{} the client kept publishing after channel.flow; it will not be sent channel.flow again",
                     self.subject()
                 );
             }

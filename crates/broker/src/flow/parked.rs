@@ -57,7 +57,7 @@ impl ParkedMessage {
                         ParkedBytes::Disk(spot)
                     }
                     Err(error) => {
-                        tracing::error!(%error, "a message that waits cannot be written to disk");
+                        tracing::error!(%error, "failed to write a blocked publisher's message to disk");
                         holder.unpark(node, len, Place::Disk);
                         return None;
                     }
@@ -80,7 +80,7 @@ impl ParkedMessage {
             ParkedBytes::Disk(spot) => match self.holder.spill.lock().read(*spot) {
                 Ok(bytes) => Some(bytes),
                 Err(error) => {
-                    tracing::error!(%error, "a message that waited cannot be read back");
+                    tracing::error!(%error, "failed to read a blocked publisher's message from disk");
                     None
                 }
             },

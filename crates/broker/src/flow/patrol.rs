@@ -108,7 +108,7 @@ impl Node {
         let (holds, exhausted) = (full.is_full, full.is_exhausted);
         if let Some(vhost) = vhost.filter(|_| full.is_news) {
             tracing::warn!(%vhost, used, limit,
-                "memory of the vhost is full: publishers of the queues that take most of it wait");
+                "vhost memory limit reached: publishers to the queues that use the most memory are blocked");
         }
         if holds {
             let all = exhausted && vhost.is_some();
@@ -121,7 +121,7 @@ impl Node {
     fn note_room(&self, pool: &Pool, vhost: Option<&VhostName>) {
         let was_full = pool.note_room();
         if let Some(vhost) = vhost.filter(|_| was_full) {
-            tracing::info!(%vhost, "memory of the vhost has room again");
+            tracing::info!(%vhost, "vhost memory use is below its limit again");
         }
     }
 
@@ -243,7 +243,12 @@ impl Node {
             let left = node.flow.alarms.memory_used();
             freed.lock().gave_back(used, left);
             node.tell_alarms_over();
-            tracing::debug!(used, left, elapsed_ms, "freed memory was given back");
+            tracing::debug!(
+                used,
+                left,
+                elapsed_ms,
+                "returned freed memory to the operating system"
+            );
         });
     }
 

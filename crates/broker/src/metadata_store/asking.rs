@@ -169,9 +169,13 @@ impl Request {
 
     fn refusal(&self) -> Refusal {
         let what = match self.was_sent {
-            false => "a majority of the cluster's nodes cannot be reached: nothing is changed",
+            false => {
+                "a majority of the cluster's nodes cannot be reached: the change was not applied; \
+                retry when a majority is running"
+            }
             true => {
-                "this node lost the majority of its cluster meanwhile: the change may come about or not"
+                "this node lost contact with the majority of its cluster during the operation: \
+                 the change may or may not have been applied"
             }
         };
         Refusal::NoMajority { what: what.into() }

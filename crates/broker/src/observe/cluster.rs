@@ -57,8 +57,8 @@ impl GroupView {
         Some(match self.has_majority() {
             true => "its members are electing a leader".to_owned(),
             false => format!(
-                "{} of {} members can be reached, which is no majority: {} cannot; publishes are \
-                 held and nothing is confirmed until a majority is back",
+                "{} of {} members can be reached, which is not a majority (unreachable: {}); \
+                 publishes wait and are not confirmed until a majority is back",
                 self.online.len(),
                 self.members.len(),
                 missing.join(", ")
@@ -223,7 +223,7 @@ mod tests {
         // The leader has not noticed yet.
         let why = group(&[2], Some(2)).why().expect("nothing is confirmed");
         assert!(why.starts_with("1 of 3 members"), "{why}");
-        assert!(why.contains("node 1, node 3 cannot"), "{why}");
+        assert!(why.contains("unreachable: node 1, node 3)"), "{why}");
     }
 
     #[test]

@@ -93,10 +93,10 @@ impl DeathLog {
             let reason_name = reason.name();
             if reason == DeathReason::DeliveryLimit {
                 tracing::warn!(%vhost, %queue, reason = reason_name, fate, messages,
-                    "messages were returned more often than the delivery limit allows");
+                    "messages exceeded the delivery limit");
             } else {
                 tracing::info!(%vhost, %queue, reason = reason_name, fate, messages,
-                    "messages died");
+                    "messages were dead-lettered or dropped");
             }
         }
     }

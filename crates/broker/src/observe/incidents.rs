@@ -32,8 +32,8 @@ impl fmt::Display for HeldBecause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             HeldBecause::ExchangeMissing => "the dead-letter exchange does not exist",
-            HeldBecause::NoRoute => "the dead-letter exchange leads to no queue",
-            HeldBecause::Refused => "a target queue is full and refuses them",
+            HeldBecause::NoRoute => "the dead-letter exchange does not route them to any queue",
+            HeldBecause::Refused => "a target queue is full and rejects them",
             HeldBecause::Unreadable => "a stored message cannot be read",
         })
     }
@@ -223,8 +223,8 @@ fn tell(incident: &Incident) {
             returns,
         } => tracing::warn!(
             %vhost, %queue, consumer = shown(consumer), client, entry, returns,
-            "a consumer has given the same message back too often within a minute; look at what \
-             it does with this message, or hold returns back with delayed-retry-type"
+            "a consumer requeued the same message too often within a minute; check how it \
+             handles this message, or delay redeliveries with the policy key delayed-retry-type"
         ),
         IncidentKind::DeliveryTimedOut {
             consumer,
@@ -235,30 +235,31 @@ fn tell(incident: &Incident) {
             action,
         } => tracing::error!(
             %vhost, %queue, consumer = shown(consumer), client, channel, delivery_tag, timeout_ms,
-            ?action, "a delivery was not acknowledged in time"
+            ?action, "consumer timeout: a delivery was not acknowledged in time"
         ),
         IncidentKind::DeadLettersHeld { why } => tracing::warn!(
             %vhost, %queue, %why,
-            "dead letters are held; they are tried again when the topology changes, and every \
-             three minutes"
+            "failed to dead-letter messages; keeping them and retrying when the topology \
+             changes and every three minutes"
         ),
         IncidentKind::DeadLettersReleased => {
-            tracing::info!(%vhost, %queue, "dead letters that were held are on their way");
+            tracing::info!(%vhost, %queue, "resumed dead-lettering the messages that were kept for retry");
         }
         // The queue's gate says these in Qpid's words.
         IncidentKind::QueueOverfull { .. } | IncidentKind::QueueUnderfull { .. } => {}
         IncidentKind::PublishesRefused { messages } => tracing::warn!(
             %vhost, %queue, messages,
-            "the queue is full and refuses publishes, as its overflow mode says"
+            "rejected publishes according to the queue's overflow setting: the queue is full"
         ),
         IncidentKind::WaitedTooLong { messages } => tracing::warn!(
             %vhost, %queue, messages,
-            "messages waited for room in the queue for longer than hold-timeout and are refused"
+            "rejected messages that waited longer than hold-timeout for a full queue; add \
+             consumers or raise the queue's capacity"
         ),
         IncidentKind::MessagesUnreadable { messages, why } => tracing::error!(
             %vhost, %queue, messages, why,
-            "messages cannot be read from the disk; they are set aside and tried again in five \
-             minutes. `sluicemq check-data` tells what is damaged"
+            "failed to read messages from disk; skipping them and retrying in five minutes. To \
+             find the damage, stop the node and run `sluicemq check-data`"
         ),
     }
 }

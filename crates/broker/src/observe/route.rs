@@ -67,11 +67,15 @@ fn leads_to(via: &Via, id: broker_core::metadata::QueueId, name: &str) -> bool {
 
 fn in_words(exchange: &str, via: &Via) -> String {
     match via {
-        Via::QueueName(_) => "the default exchange takes the key as the queue's name".into(),
-        Via::AlternateExchange(alternate) => {
-            format!("nothing of '{exchange}' matched, its alternate exchange is '{alternate}'")
+        Via::QueueName(_) => {
+            "the default exchange routes to the queue named by the routing key".into()
         }
-        Via::Delay { delay_ms } => format!("'{exchange}' holds it for {delay_ms} ms"),
+        Via::AlternateExchange(alternate) => {
+            format!(
+                "no binding of '{exchange}' matched; routed to its alternate exchange '{alternate}'"
+            )
+        }
+        Via::Delay { delay_ms } => format!("'{exchange}' delays the message for {delay_ms} ms"),
         Via::Binding(binding) => {
             let destination = binding.destination.name();
             match binding.arguments.is_empty() {

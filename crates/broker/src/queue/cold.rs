@@ -50,7 +50,7 @@ impl StateLock {
 fn warm(state: &mut QueueState) {
     let failing = state.cold.as_ref().and_then(|cold| cold.node.upgrade());
     if let Err(error) = state.take_in(u64::MAX) {
-        tracing::error!(%error, "the segments of a queue cannot be read");
+        tracing::error!(%error, "failed to read the segment files of a queue");
         if let Some(node) = &failing {
             node.fail(&error.to_string());
         }
@@ -178,7 +178,7 @@ impl QueueState {
             acquired_count: 0,
         };
         if !self.machine.restore(entry) {
-            tracing::error!(store = %cold.store, entry = item.id, "an item is out of order");
+            tracing::error!(store = %cold.store, entry = item.id, "skipped a stored message that is out of order in its segment file");
             return;
         }
         if let Some(counted) = self.ledger.counted_of(item.id) {

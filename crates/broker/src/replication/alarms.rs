@@ -44,7 +44,7 @@ impl Node {
                 node = from.0,
                 memory,
                 disk,
-                "the alarms of another node have changed"
+                "resource alarms changed on another node"
             );
             self.tell_alarms_over();
         }

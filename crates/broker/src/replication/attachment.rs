@@ -678,7 +678,7 @@ impl Node {
             self.detach_late(&queue, &holder, id, at);
         }
         tracing::info!(queue = %queue.name, consumer = id.0, at = at.map(|node| node.0), held = held.len(),
-            "a consumer is attached again");
+            "reattached a consumer to its queue's leader");
         self.answer_roll_calls();
     }
 

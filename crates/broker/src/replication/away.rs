@@ -75,7 +75,7 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
     fn propose(&self, batch: Batch<Origin>) -> Result<u64, ProposeError<Origin>> {
         let Some(node) = self.node.upgrade() else {
             return Err(ProposeError::Stopped {
-                why: "the node is gone".into(),
+                why: "the node has stopped".into(),
                 batch,
             });
         };

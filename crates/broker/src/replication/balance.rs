@@ -97,11 +97,15 @@ impl Replication {
     fn hand_one_over(&self, groups: &[Led]) -> Option<(usize, NodeId)> {
         let (place, to) = next_move(self.me(), groups)?;
         let group = self.groups().nth(place)?;
-        tracing::info!(group = place + 1, to = to.0, "leadership is handed over");
+        tracing::info!(
+            group = place + 1,
+            to = to.0,
+            "transferring replica group leadership to balance the cluster"
+        );
         match group.transfer_leader(to) {
             Ok(()) => Some((place, to)),
             Err(error) => {
-                tracing::warn!(group = place + 1, %error, "leadership stays");
+                tracing::warn!(group = place + 1, %error, "failed to transfer replica group leadership");
                 None
             }
         }

@@ -78,7 +78,7 @@ pub(crate) enum CallError {
 
 fn leaderless(queue: &Queue) -> Refusal {
     let Queue { name, vhost, .. } = queue;
-    let what = format!("no node that can be reached leads queue '{name}' in vhost '{vhost}'");
+    let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");
     Refusal::NoMajority { what: what.into() }
 }
 

@@ -63,7 +63,7 @@ impl Replication {
             return;
         };
         if let Err(error) = self.identity().adopt(id) {
-            tracing::warn!(%error, "the cluster id is not stored yet; retrying");
+            tracing::warn!(%error, "failed to store the cluster id; retrying");
         }
     }
 

@@ -83,7 +83,7 @@ impl Outbox for GuestOutbox {
             {
                 tracing::debug!(
                     node = self.to.0,
-                    "a delivery does not leave: the link is down"
+                    "failed to send a delivery to another node: the connection is down"
                 );
             }
         }
@@ -597,7 +597,10 @@ impl Service for Node {
     fn message(&self, from: NodeId, message: Bytes) {
         match wire::read(&message) {
             Some(message) => self.hear(from, message),
-            None => tracing::error!(node = from.0, "a message of another node cannot be read"),
+            None => tracing::error!(
+                node = from.0,
+                "failed to decode a cluster message from another node"
+            ),
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match format {
         FORMAT => Ok(Some(contents)),
         _ => Err(io::Error::other(format!(
-            "it has format {format}, and this release reads {FORMAT}"
+            "the file has format {format}, but this release supports only format {FORMAT}"
         ))),
     }
 }

@@ -34,7 +34,11 @@ impl Node {
         });
         if timeout(LEASE_OVER, all_know).await.is_err() {
             for node in self.slow_nodes(index) {
-                tracing::info!(node = node.0, index, "a node is slow to hear of changes");
+                tracing::info!(
+                    node = node.0,
+                    index,
+                    "timed out waiting for a node to apply a metadata change"
+                );
             }
         }
     }

@@ -64,7 +64,7 @@ pub enum MembersFault {
     #[error(transparent)]
     Metadata(#[from] Refusal),
     /// It may still come about.
-    #[error("the change was not done within {} s; it goes on while a new member catches up", CHANGE_TIME_MAX.as_secs())]
+    #[error("the change did not complete within {} s; it continues in the background while a new member catches up", CHANGE_TIME_MAX.as_secs())]
     TimedOut,
 }
 

@@ -330,7 +330,8 @@ impl Node {
             tracing::warn!(
                 group,
                 ?nodes,
-                "deliveries begin without a word of some nodes"
+                "resuming deliveries after failover: some nodes did not report their \
+                 unacknowledged messages, which may be redelivered"
             );
         }
         for queue in queues {

@@ -156,13 +156,13 @@ pub(super) async fn forget_others(node: Weak<Node>) {
             match node.apply(&change).await {
                 Ok(_) => break,
                 Err(refusal) => {
-                    tracing::warn!(node = other.0, %refusal, "a node is not forgotten yet")
+                    tracing::warn!(node = other.0, %refusal, "failed to remove a node from the cluster; retrying")
                 }
             }
         }
         tracing::warn!(
             node = other.0,
-            "forgotten: start it again with an empty data folder only"
+            "node removed from the cluster; empty its data directory before restarting it"
         );
     }
     if let Some(node) = node.upgrade()
@@ -404,9 +404,13 @@ impl Replication {
             self.give_up(group);
             return;
         }
-        tracing::info!(group = what, ?change, "members change");
+        tracing::info!(
+            group = what,
+            ?change,
+            "changing the members of a replica group"
+        );
         if let Err(error) = group.change_members(change) {
-            tracing::warn!(group = what, %error, "the members stay as they are");
+            tracing::warn!(group = what, %error, "failed to change the members of a replica group");
         }
     }
 }
@@ -451,8 +455,10 @@ impl Node {
         tokio::spawn(async move {
             let Some(node) = me.upgrade() else { return };
             match node.apply(&change).await {
-                Ok(_) => tracing::info!(node = from.0, "a node joins the cluster"),
-                Err(refusal) => tracing::warn!(node = from.0, %refusal, "a node is not let in"),
+                Ok(_) => tracing::info!(node = from.0, "a node joined the cluster"),
+                Err(refusal) => {
+                    tracing::warn!(node = from.0, %refusal, "failed to add a node to the cluster")
+                }
             }
             if let Some(replication) = &node.replication {
                 replication.nodes.joining.lock().remove(&from);
@@ -465,21 +471,21 @@ impl Node {
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum RosterFault {
     /// The node stands alone.
-    #[error("this node is in no cluster: set cluster.nodes, cluster.node and cluster.secret first")]
+    #[error(
+        "this is a standalone node: to form a cluster, set cluster.nodes, cluster.node and cluster.secret first"
+    )]
     NoCluster,
     /// The cluster has no such node.
     #[error("the cluster has no node {0}")]
     Unknown(u64),
     /// It must be stopped before it is forgotten.
-    #[error("node {0} is running: stop it before the cluster forgets it")]
+    #[error("node {0} is running: stop it before removing it from the cluster")]
     Running(u64),
     /// A number or an address that no node can have.
-    #[error("a node is written as NUMBER@HOST:PORT, with a number from 1 to {max}", max = super::NODES_MAX)]
+    #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = super::NODES_MAX)]
     Malformed,
     /// Some node runs a program of before.
-    #[error(
-        "a node that was not reached yet may run an older program: start it, or upgrade it first"
-    )]
+    #[error("a node has not been reached yet or runs an older version: start or upgrade it first")]
     OlderProgram,
     /// The metadata refuse, or cannot be changed.
     #[error(transparent)]

@@ -34,19 +34,21 @@ const SLICE: usize = 500;
 /// What went wrong with a snapshot.
 #[derive(Debug, Error)]
 pub(crate) enum SnapshotError {
-    #[error("the node ends")]
+    #[error("the node is stopping")]
     Gone,
-    #[error("the state of another member cannot be read back: {0}")]
+    #[error("failed to read the snapshot received from another member: {0}")]
     Spool(#[from] io::Error),
     #[error(transparent)]
     Format(#[from] postcard::Error),
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("the metadata of another member cannot be taken over: {0}")]
+    #[error("failed to install the metadata snapshot of another member: {0}")]
     Metadata(#[from] crate::error::OpenError),
-    #[error("a snapshot of the metadata is empty")]
+    #[error("the metadata snapshot is empty")]
     Empty,
-    #[error("messages of queues that are not known here yet cannot be handed on")]
+    #[error(
+        "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
+    )]
     Early,
 }
 

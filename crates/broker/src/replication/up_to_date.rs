@@ -105,9 +105,12 @@ impl UpToDate {
         self.news.notify_waiters();
         match (was_cut_off, is_cut_off) {
             (false, true) => tracing::warn!(
-                "this node may have missed changes of its cluster: it confirms nothing that bindings route"
+                "metadata lease expired; rejecting confirmed publishes routed by bindings until \
+                 this node catches up"
             ),
-            (true, false) => tracing::info!("this node is up to date again"),
+            (true, false) => {
+                tracing::info!("metadata lease renewed; this node is up to date again")
+            }
             _ => {}
         }
     }

@@ -309,7 +309,7 @@ pub(super) fn write(message: &Wire) -> Option<Vec<u8>> {
     match postcard::to_extend(message, vec![VERSION]) {
         Ok(bytes) => Some(bytes),
         Err(error) => {
-            tracing::error!(%error, "a message to another node cannot be written");
+            tracing::error!(%error, "failed to encode a cluster message for another node");
             None
         }
     }

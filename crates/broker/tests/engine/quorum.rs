@@ -322,7 +322,7 @@ async fn a_word_on_a_delivery_that_is_not_out_comes_back_and_a_bad_one_is_refuse
     });
     assert_eq!(
         refusal.unwrap_err().to_string(),
-        "message for exchange 'sluicemq.deadline' not understood: header 'delivery-tag' is missing"
+        "invalid message for exchange 'sluicemq.deadline': header 'delivery-tag' is missing"
     );
 }
 
