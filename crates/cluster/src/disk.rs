@@ -132,7 +132,9 @@ impl Door for JournalDisk {
     fn abandon(&self, _why: Abandoned) {
         let waiting: Vec<_> = self.waiting.lock().drain(..).collect();
         for Waiting { done, .. } in waiting {
-            done(Err(io::Error::other("the journal takes no more")));
+            done(Err(io::Error::other(
+                "the journal no longer accepts writes",
+            )));
         }
     }
 

@@ -29,7 +29,7 @@ pub struct Batch<C> {
 #[derive(Debug, Error)]
 pub enum ProposeError<C> {
     /// Somebody else leads, or nobody at the moment.
-    #[error("this node does not lead the group (leader: {leader:?})")]
+    #[error("this node is not the leader of the replica group (leader: {leader:?})")]
     NotLeader {
         /// The node to ask, when known.
         leader: Option<NodeId>,
@@ -37,7 +37,7 @@ pub enum ProposeError<C> {
         batch: Batch<C>,
     },
     /// Larger than a journal record may be.
-    #[error("a batch of {bytes} bytes is over the maximum of {bytes_max}")]
+    #[error("a batch of {bytes} bytes exceeds the maximum of {bytes_max}")]
     TooLarge {
         /// Bytes of the payload.
         bytes: u64,
@@ -47,7 +47,7 @@ pub enum ProposeError<C> {
         batch: Batch<C>,
     },
     /// The journal failed or is shut down.
-    #[error("the group takes no more entries: {why}")]
+    #[error("the replica group no longer accepts entries: {why}")]
     Stopped {
         /// The reason.
         why: Arc<str>,
@@ -111,7 +111,7 @@ pub enum MemberChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum MemberError {
     /// Already in.
-    #[error("node {0:?} is a member already")]
+    #[error("node {0:?} is already a member")]
     AlreadyMember(NodeId),
     /// Not in, so it can neither leave nor lead.
     #[error("node {0:?} is not a member")]

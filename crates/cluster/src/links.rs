@@ -191,7 +191,7 @@ impl Links {
         let frame = match Frame::parse(bytes) {
             Some(frame) => frame,
             None => {
-                tracing::error!(node = from.0, "a frame from another node cannot be read");
+                tracing::error!(node = from.0, "failed to decode a frame from another node");
                 return;
             }
         };

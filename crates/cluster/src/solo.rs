@@ -186,7 +186,7 @@ impl<M: StateMachine> ReplicaGroup<M::Context> for SoloGroup<M> {
 impl<M: StateMachine> Door for SoloGroup<M> {
     fn committed(&self, index: u64, at: Option<Position>) {
         let Some(entry) = self.log.lock().entries.pop_front() else {
-            tracing::error!(stream = %self.stream, index, "an entry came back that is not in flight");
+            tracing::error!(stream = %self.stream, index, "the journal committed an entry that was not pending");
             return;
         };
         // The journal reports in the order of appending, and appends follow the indexes.

@@ -27,7 +27,7 @@ fn next_step(error: &AcceptError, dir: &Path) -> String {
         AcceptError::Clustered => damage_step(dir, true),
         AcceptError::Storage(StorageError::Locked { .. }) => "stop that broker first".to_owned(),
         AcceptError::Storage(StorageError::Io { .. }) => {
-            "name the data directory of a broker, on a disk that this user can write".to_owned()
+            "specify a broker's data directory that this user can write to".to_owned()
         }
         AcceptError::Storage(_) | AcceptError::Metadata => damage_step(dir, false),
     }
@@ -35,7 +35,7 @@ fn next_step(error: &AcceptError, dir: &Path) -> String {
 
 fn summary(accepted: &AcceptedLoss) -> String {
     if accepted.lost.is_empty() {
-        return "no file is lost; nothing was changed\n".to_owned();
+        return "no files are lost; nothing was changed\n".to_owned();
     }
     let mut lines = Vec::new();
     for lost in &accepted.lost {

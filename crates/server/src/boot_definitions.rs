@@ -25,7 +25,7 @@ pub(crate) enum DefinitionsError {
     #[error("{0}")]
     File(#[from] SettingsError),
     /// The rules refuse something in it.
-    #[error("{path}: {refusal}; correct it, or take `definitions.path` away")]
+    #[error("{path}: {refusal}; correct the file, or unset `definitions.path`")]
     Refused {
         /// The file.
         path: String,
@@ -43,7 +43,7 @@ pub(crate) async fn import(
 ) -> Result<bool, DefinitionsError> {
     let (files, hash) = read(path)?;
     if skip_if_unchanged && stored_hash(broker).as_deref() == Some(hash.as_str()) {
-        tracing::info!(file = %path.display(), "definitions are unchanged and not imported again");
+        tracing::info!(file = %path.display(), "skipped the definitions import: unchanged since the last import");
         return Ok(false);
     }
     for (file, definitions) in &files {
@@ -131,8 +131,17 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
                 line: error.line(),
                 column: error.column(),
             };
-            let why = settings::parse_error_text(&error);
-            SettingsError::at(path, place, Problem::Refused { why })
+            let text = settings::parse_error_text(&error);
+            // The message already begins with the line and the column.
+            let position = format!(" at line {} column {}", place.line, place.column);
+            let text = text.strip_suffix(position.as_str()).unwrap_or(&text);
+            let what = if error.is_data() {
+                "definitions"
+            } else {
+                "JSON"
+            };
+            let why = format!("invalid {what}: {text}");
+            SettingsError::at(path, place, Problem::Malformed { why })
         })?
     } else {
         settings::read_structured(path)?

@@ -20,7 +20,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         let files = settings::load_policies(path).map_err(Failure::Policies)?;
         line(
             &mut told,
-            format_args!("policies: {} in", files.policies.len()),
+            format_args!("policies: {} in these files:", files.policies.len()),
         );
         for file in &files.files {
             line(&mut told, format_args!("  {}", file.display()));
@@ -34,7 +34,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         tls::TlsAcceptor::load(&options)?;
         line(
             &mut told,
-            format_args!("tls: certificate and key go together"),
+            format_args!("tls: the certificate matches the private key"),
         );
     }
     tell(&told);
@@ -54,25 +54,28 @@ fn tell_files(loaded: &Loaded, told: &mut String) {
             Understood::As(key) => {
                 line(
                     told,
-                    format_args!("rabbitmq.conf:{number}: {name} is {key}"),
+                    format_args!("rabbitmq.conf:{number}: {name} maps to {key}"),
                 );
             }
             Understood::NotNeeded(why) => {
                 line(
                     told,
-                    format_args!("rabbitmq.conf:{number}: {name} is not needed: {why}"),
+                    format_args!("rabbitmq.conf:{number}: {name} is ignored: {why}"),
                 );
             }
             Understood::Unknown => {
                 line(
                     told,
-                    format_args!("rabbitmq.conf:{number}: {name} MEANS NOTHING HERE"),
+                    format_args!("rabbitmq.conf:{number}: {name} is NOT SUPPORTED and is ignored"),
                 );
             }
         }
     }
     for name in &loaded.unknown_variables {
-        line(told, format_args!("environment: {name} means nothing here"));
+        line(
+            told,
+            format_args!("environment: {name} is not supported and is ignored"),
+        );
     }
 }
 
@@ -111,7 +114,7 @@ fn tell_key(explained: &Explanation, changed: &[Changed], told: &mut String) {
     if let Some(found) = changed.iter().find(|changed| changed.key == *key) {
         line(
             told,
-            format_args!("  here: {} ({})", found.value, found.origin),
+            format_args!("  configured: {} ({})", found.value, found.origin),
         );
     }
     if let Some(variable) = &explained.variable {

@@ -2,6 +2,7 @@
 //!
 //! Reads no settings and starts nothing. Decides only how the report is told.
 
+use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -33,33 +34,40 @@ pub(crate) fn run(dir: &Path, salvage: Option<&Path>) -> ExitCode {
 fn next_step(error: &CheckError) -> &'static str {
     match error {
         CheckError::Storage(broker::StorageError::Locked { .. }) => "stop that broker first",
-        CheckError::Storage(_) => "name the data folder of a broker, as its key node.data_dir does",
-        CheckError::Write { .. } => "name an empty folder that this user may write",
+        CheckError::Storage(_) => "specify a broker's data directory (its node.data_dir)",
+        CheckError::Write { .. } => "specify an empty directory that this user can write to",
     }
+}
+
+/// Formats a count with its noun: "1 record", "2 records".
+fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    let ending = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{ending}")
 }
 
 fn words(report: &DataReport) -> String {
     let checked = &report.checked;
     let mut lines = vec![format!(
-        "{} journal files with {} records, {} segments with {} messages, {} saved states, {} bytes",
-        checked.journal_files,
-        checked.records,
-        checked.segments,
-        checked.items,
-        checked.states,
-        checked.bytes
+        "{} with {}, {} with {}, {}, {}",
+        counted(checked.journal_files, "journal file"),
+        counted(checked.records, "record"),
+        counted(checked.segments, "segment"),
+        counted(checked.items, "message"),
+        counted(checked.states, "checkpoint"),
+        counted(checked.bytes, "byte")
     )];
     if !report.metadata_readable {
-        lines.push("the metadata cannot be read: queues are told by their numbers".to_owned());
+        lines.push("the metadata is unreadable, so queues are listed by number only".to_owned());
     }
     for found in &report.queues {
-        let name = found.name.as_deref().unwrap_or("a queue without a name");
-        let (number, messages, bytes) = (found.queue.0, found.messages, found.bytes);
+        let name = found.name.as_deref().unwrap_or("(name unknown)");
+        let number = found.queue.0;
+        let messages = counted(found.messages, "live message");
+        let bytes = counted(found.bytes, "byte");
         let saved = found.saved_to.as_ref();
         let saved = saved.map_or_else(String::new, |path| format!(", saved to {}", path.display()));
-        lines.push(format!(
-            "queue {number} {name}: {messages} live messages, {bytes} bytes{saved}"
-        ));
+        lines.push(format!("queue {number} {name}: {messages}, {bytes}{saved}"));
     }
     for damage in &checked.damage {
         lines.push(format!(

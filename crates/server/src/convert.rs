@@ -21,7 +21,7 @@ pub(crate) fn run(sources: &Sources) -> Result<(), Failure> {
     let outcome = match runtime.block_on(broker::convert_to_cluster(options, node)) {
         Ok(()) => format!("is now node {node} of a new cluster; start it, then the other nodes"),
         Err(ConvertError::Open(OpenError::Clustered)) => {
-            "belongs to a cluster already; nothing was changed".to_owned()
+            "already belongs to a cluster; nothing was changed".to_owned()
         }
         Err(ConvertError::Open(why)) => {
             return Err(Failure::Open {

@@ -31,16 +31,16 @@ const EXIT_CONFIG: u8 = 78;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The settings have faults.
-    #[error("the settings are not valid\n{0}")]
+    #[error("invalid configuration\n{0}")]
     Settings(#[from] SettingsError),
     /// The policy files have faults.
-    #[error("the policy files are not valid\n{0}")]
+    #[error("invalid policy files\n{0}")]
     Policies(SettingsError),
     /// The file of definitions cannot be imported.
-    #[error("the definitions cannot be imported\n{0}")]
+    #[error("failed to import definitions\n{0}")]
     Definitions(#[from] DefinitionsError),
     /// `explain` was asked for a key that is none.
-    #[error("there is no key `{key}`{}", nearest.as_ref().map(|near| format!("; did you mean `{near}`?")).unwrap_or_default())]
+    #[error("unknown configuration key `{key}`{}", nearest.as_ref().map(|near| format!("; did you mean `{near}`?")).unwrap_or_default())]
     NoSuchKey {
         /// The key.
         key: String,
@@ -48,7 +48,7 @@ pub(crate) enum Failure {
         nearest: Option<String>,
     },
     /// The manual pages cannot be written.
-    #[error("cannot write manual pages to {}: {error}; name a writable directory", dir.display())]
+    #[error("cannot write manual pages to {}: {error}; specify a writable directory", dir.display())]
     ManPages {
         /// The directory.
         dir: PathBuf,
@@ -65,16 +65,18 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Level(#[from] LevelError),
     /// The runtime's threads cannot be started.
-    #[error("cannot start threads: {0}; check the limits of this user (ulimit -u)")]
+    #[error("cannot start threads: {0}; check this user's process limit (ulimit -u)")]
     Runtime(io::Error),
     /// There are no others to forget.
     #[error(
-        "--forget-others is for a node of a cluster, and `cluster.nodes` names none; start it without"
+        "--forget-others applies only to a cluster node, but `cluster.nodes` is empty; start \
+         without this option"
     )]
     NoCluster,
     /// The settings do not say which node to become.
     #[error(
-        "convert-to-cluster needs the settings of the cluster; set `cluster.node`, `cluster.nodes` and `cluster.secret` first"
+        "convert-to-cluster needs the cluster settings; set `cluster.node`, `cluster.nodes` and \
+         `cluster.secret` first"
     )]
     ConvertWithoutCluster,
     /// The conversion did not finish.
@@ -86,7 +88,7 @@ pub(crate) enum Failure {
         why: broker::ConvertError,
     },
     /// Signals cannot be caught.
-    #[error("cannot catch signals: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(io::Error),
     /// The data folder cannot be opened.
     #[error("`node.data_dir`: {why}; {}", next_step(why, data_dir, *is_clustered))]
@@ -99,13 +101,13 @@ pub(crate) enum Failure {
         why: OpenError,
     },
     /// The broker does not take the defaults of the settings, or the first user and vhost.
-    #[error("the broker refuses what the settings ask for: {0}")]
+    #[error("failed to apply the configuration: {0}")]
     Prepare(Refusal),
     /// A listener cannot be opened.
     #[error("{0}")]
     Listen(#[from] ListenError),
     /// A listener ended by itself.
-    #[error("`{key}` ended: {why}")]
+    #[error("listener `{key}` stopped unexpectedly: {why}")]
     Served {
         /// The listener's key.
         key: &'static str,
@@ -114,8 +116,8 @@ pub(crate) enum Failure {
     },
     /// The storage failed while the broker ran.
     #[error(
-        "the storage failed and the broker stopped, so that nothing is promised that is not kept: \
-         {0}; repair the disk, then start again: what was confirmed is read back"
+        "the storage failed: {0}; the broker stopped to avoid confirming messages that it cannot \
+         store. Repair the disk and restart the broker, which recovers all confirmed messages"
     )]
     Storage(String),
     /// The cluster's leader lacks entries that this node holds as committed.
@@ -127,13 +129,16 @@ pub(crate) enum Failure {
     )]
     Diverged(String),
     /// The last writes of a stop failed.
-    #[error("the storage did not close well: {0}")]
+    #[error("failed to close the storage cleanly: {0}")]
     Close(OpenError),
     /// The stop took longer than it may.
-    #[error("the stop was cut short after `shutdown.drain_timeout`; what was confirmed is stored")]
+    #[error(
+        "shutdown did not finish within `shutdown.drain_timeout`; all confirmed messages are \
+         stored"
+    )]
     OutOfTime,
     /// A second signal came during the stop.
-    #[error("the stop was cut short by a second signal; what was confirmed is stored")]
+    #[error("shutdown was interrupted by a second signal; all confirmed messages are stored")]
     Impatient,
 }
 
@@ -187,16 +192,16 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
         OpenError::Identity(_) => {
             format!("check that {folder} is writable and its disk is not full")
         }
-        OpenError::FewerGroups { .. } => "then start again".to_owned(),
-        OpenError::Thread(_) => "check the limits of this user (ulimit -u)".to_owned(),
+        OpenError::FewerGroups { .. } => "then restart the node".to_owned(),
+        OpenError::Thread(_) => "check this user's process limit (ulimit -u)".to_owned(),
         OpenError::MetadataFormat { .. } => {
-            format!("start the release that wrote {folder}, or choose another folder")
+            format!("run the release that wrote {folder}, or choose another directory")
         }
         OpenError::Clustered => {
-            "or start this node alone in another folder with --data-dir DIR".to_owned()
+            "or start a standalone node in another directory with --data-dir DIR".to_owned()
         }
         OpenError::NotClustered => "to make it the first node of a new cluster, run `sluicemq convert-to-cluster` with the same options; to join an existing cluster, start with an empty directory".to_owned(),
-        OpenError::Group { .. } | OpenError::Failed(_) => "look into the log of the node for what came before".to_owned(),
+        OpenError::Group { .. } | OpenError::Failed(_) => "see the earlier errors in this node's log".to_owned(),
         OpenError::Metadata(_)
         | OpenError::Unreadable { .. }
         | OpenError::OldMetadata { .. }
@@ -211,8 +216,9 @@ fn loss_step(data_dir: &Path, is_clustered: bool) -> String {
     }
     let dir = data_dir.display();
     format!(
-        "nothing was changed; put the current files back, or see what is left with \
-         `sluicemq check-data {dir}` and give up the rest with `sluicemq accept-loss {dir}`"
+        "nothing was changed; put the current files back, or list the remaining messages with \
+         `sluicemq check-data {dir}` and accept the loss of the others with `sluicemq accept-loss \
+         {dir}`"
     )
 }
 
@@ -223,28 +229,32 @@ pub(crate) fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
     if is_clustered {
         return format!(
             "nothing was changed; never restore a member of a cluster from a copy; save the \
-             messages of its classic queues, which no other node has, with \
-             `sluicemq check-data {folder} --salvage NEW-FOLDER`, move {folder} aside, and start \
-             with an empty directory while the other nodes run: this node then fetches \
-             definitions and quorum queues from them before it votes"
+             messages of its classic queues, which no other node has, with `sluicemq check-data \
+             {folder} --salvage NEW-DIR`, move {folder} aside, and start with an empty directory \
+             while the other nodes run: this node then fetches definitions and quorum queues from \
+             them before it votes"
         );
     }
     format!(
-        "nothing was changed; restore {folder} from a copy, or save the messages that can be read with \
-         `sluicemq check-data {folder} --salvage NEW-FOLDER` and start in another folder with --data-dir DIR"
+        "nothing was changed; restore {folder} from a backup, or save the readable messages with \
+         `sluicemq check-data {folder} --salvage NEW-DIR` and start in another directory with \
+         --data-dir DIR"
     )
 }
 
 fn storage_step(why: &StorageError, data_dir: &Path, is_clustered: bool) -> String {
     match why {
         StorageError::Locked { .. } => {
-            "stop the other broker, or give this one its own folder with --data-dir DIR".to_owned()
+            "stop the other broker, or give this one its own directory with --data-dir DIR"
+                .to_owned()
         }
         StorageError::Io { source, .. } => io_step(source),
         StorageError::NewerFormat { .. } => {
-            "start the newer release, or choose another folder with --data-dir DIR".to_owned()
+            "run the newer release, or choose another directory with --data-dir DIR".to_owned()
         }
-        StorageError::OptionOutOfBounds { .. } => "correct the section `storage`".to_owned(),
+        StorageError::OptionOutOfBounds { .. } => {
+            "correct the `storage` section of the configuration".to_owned()
+        }
         StorageError::Lost(_) => loss_step(data_dir, is_clustered),
         _ => damage_step(data_dir, is_clustered),
     }
@@ -253,13 +263,14 @@ fn storage_step(why: &StorageError, data_dir: &Path, is_clustered: bool) -> Stri
 fn io_step(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            "let this user write there, or choose another folder with --data-dir DIR"
+            "give this user write access, or choose another directory with --data-dir DIR"
         }
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-            "a file is in the way: choose another folder with --data-dir DIR"
+            "the path or one of its parents is a file; choose another directory with --data-dir \
+             DIR"
         }
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "make room on the disk",
-        _ => "check the disk, or choose another folder with --data-dir DIR",
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some disk space",
+        _ => "check the disk, or choose another directory with --data-dir DIR",
     }
     .to_owned()
 }
@@ -299,7 +310,8 @@ mod tests {
             }),
             69,
             "`node.data_dir`: data directory data is in use by another process (lock file \
-             data/lock); stop the other broker, or give this one its own folder with --data-dir DIR",
+             data/lock); stop the other broker, or give this one its own directory with \
+             --data-dir DIR",
         );
     }
 
@@ -308,8 +320,8 @@ mod tests {
         check(
             open(io(io::ErrorKind::PermissionDenied)),
             69,
-            "`node.data_dir`: cannot write data/lock: permission denied; let this user write \
-             there, or choose another folder with --data-dir DIR",
+            "`node.data_dir`: cannot write data/lock: permission denied; give this user write \
+             access, or choose another directory with --data-dir DIR",
         );
     }
 
@@ -318,7 +330,7 @@ mod tests {
         check(
             open(io(io::ErrorKind::StorageFull)),
             69,
-            "`node.data_dir`: cannot write data/lock: no storage space; make room on the disk",
+            "`node.data_dir`: cannot write data/lock: no storage space; free some disk space",
         );
     }
 
@@ -327,15 +339,15 @@ mod tests {
         let damaged = StorageError::Corrupt {
             path: "data/journal/1".into(),
             offset: 512,
-            what: "a record",
+            what: "invalid record",
         };
         check(
             open(damaged),
             69,
-            "`node.data_dir`: data/journal/1 is damaged at offset 512: a record; nothing was \
-             changed; restore data from a copy, or save the messages that can be read with \
-             `sluicemq check-data data --salvage NEW-FOLDER` and start in another folder with \
-             --data-dir DIR",
+            "`node.data_dir`: data/journal/1 is damaged at offset 512: invalid record; nothing was \
+             changed; restore data from a backup, or save the readable messages with `sluicemq \
+             check-data data --salvage NEW-DIR` and start in another directory with --data-dir \
+             DIR",
         );
     }
 
@@ -351,8 +363,8 @@ mod tests {
             open(lost()),
             70,
             "`node.data_dir`: stored data is lost: data/a is missing; nothing was changed; put \
-             the current files back, or see what is left with `sluicemq check-data data` and give \
-             up the rest with `sluicemq accept-loss data`",
+             the current files back, or list the remaining messages with `sluicemq check-data \
+             data` and accept the loss of the others with `sluicemq accept-loss data`",
         );
     }
 
@@ -379,8 +391,8 @@ mod tests {
         check(
             open(OpenError::MetadataFormat { found: 9 }),
             70,
-            "`node.data_dir`: the stored metadata has format 9, this release reads format 1; \
-             start the release that wrote data, or choose another folder",
+            "`node.data_dir`: the stored metadata has format 9, this release reads format 1; run \
+             the release that wrote data, or choose another directory",
         );
     }
 
@@ -390,7 +402,7 @@ mod tests {
             assert!(
                 failure
                     .to_string()
-                    .ends_with("what was confirmed is stored"),
+                    .ends_with("all confirmed messages are stored"),
                 "{failure}"
             );
             assert_eq!(failure.exit_code(), 75);

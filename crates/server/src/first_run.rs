@@ -57,15 +57,15 @@ fn tell_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&
     for (name, record) in metadata.users().take(USERS_TOLD_MAX) {
         let from = match imported {
             _ if made && name.as_str() == first.user => first.origin().to_owned(),
-            Some(path) => format!("the data folder or {}", path.display()),
-            None => "the data folder".to_owned(),
+            Some(path) => format!("the data directory or {}", path.display()),
+            None => "the data directory".to_owned(),
         };
         let tags = record.tags.join(",");
-        tracing::info!(user = %name, tags, from, "user");
+        tracing::info!(user = %name, tags, from, "found user");
     }
     let count = metadata.users().count();
     if count > USERS_TOLD_MAX {
-        tracing::info!(users = count, "there are more users than are listed here");
+        tracing::info!(users = count, "more users exist than are listed above");
     }
 }
 

@@ -56,17 +56,20 @@ impl ListenError {
     fn new(key: &'static str, address: SocketAddr, error: &io::Error) -> Self {
         let (why, next) = match error.kind() {
             io::ErrorKind::AddrInUse => (
-                "another program has the port".to_owned(),
-                format!("stop it, or choose another port with --set {key}=PORT (0: a free one)"),
+                "the port is already in use".to_owned(),
+                format!(
+                    "stop the program that uses it, or choose another port with --set {key}=PORT \
+                     (0 picks a free port)"
+                ),
             ),
             io::ErrorKind::PermissionDenied => (
-                "the system does not let this user have the port".to_owned(),
-                format!("choose one above 1023 with --set {key}=PORT"),
+                "permission denied".to_owned(),
+                format!("choose a port above 1023 with --set {key}=PORT"),
             ),
             io::ErrorKind::AddrNotAvailable => (
-                "no interface of this machine has the address".to_owned(),
+                "no network interface on this machine has that address".to_owned(),
                 format!(
-                    "write one that it has, or --set {key}={} for all",
+                    "use a local address, or listen on all interfaces with --set {key}={}",
                     address.port()
                 ),
             ),
@@ -118,8 +121,9 @@ mod tests {
         assert_eq!(
             error.to_string(),
             format!(
-                "`listeners.amqp`: cannot listen on {address}: another program has the port; \
-                 stop it, or choose another port with --set listeners.amqp=PORT (0: a free one)"
+                "`listeners.amqp`: cannot listen on {address}: the port is already in use; stop \
+                 the program that uses it, or choose another port with --set listeners.amqp=PORT \
+                 (0 picks a free port)"
             )
         );
     }
@@ -129,8 +133,9 @@ mod tests {
         let error = bind(KEY, listen("192.0.2.1:5672"), TcpListener::bind).expect_err("not ours");
         assert_eq!(
             error.to_string(),
-            "`listeners.amqp`: cannot listen on 192.0.2.1:5672: no interface of this machine has \
-             the address; write one that it has, or --set listeners.amqp=5672 for all"
+            "`listeners.amqp`: cannot listen on 192.0.2.1:5672: no network interface on this \
+             machine has that address; use a local address, or listen on all interfaces with \
+             --set listeners.amqp=5672"
         );
     }
 

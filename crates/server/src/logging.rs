@@ -77,7 +77,9 @@ where
 
 /// One line for a panic. The task that panicked is gone; the runtime keeps the others.
 fn log_panic(panic: &PanicHookInfo) {
-    let what = panic.payload_as_str().unwrap_or("a value that is no text");
+    let what = panic
+        .payload_as_str()
+        .unwrap_or("(the panic payload is not a string)");
     let at = panic
         .location()
         .map(ToString::to_string)
@@ -88,7 +90,7 @@ fn log_panic(panic: &PanicHookInfo) {
         thread,
         at,
         what,
-        "a task broke off; this is a fault of the broker"
+        "task panicked; this is a bug, please report it"
     );
 }
 

@@ -68,7 +68,7 @@ fn start(options: &Options) -> Result<(), Failure> {
     let first_user = wiring::first_user(&loaded.settings, |name| std::env::var(name).ok())?;
     let level = logging::start(&loaded.settings.log)?;
     let open_files_max = platform::raise_open_files_limit();
-    tracing::debug!(open_files_max, "files and connections that may be open");
+    tracing::debug!(open_files_max, "open files limit");
     allocator::keep_buffers();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -351,7 +351,7 @@ fn tell_settings(loaded: &Loaded) {
     let node = wiring::node_name(&loaded.settings);
     tracing::info!(version = env!("CARGO_PKG_VERSION"), node, %data_dir, "starting");
     for file in &loaded.files {
-        tracing::info!(file = %file.display(), "configuration read");
+        tracing::info!(file = %file.display(), "read configuration file");
     }
     for settings::Changed { key, value, origin } in &loaded.changed {
         tracing::info!(key, value, %origin, "setting differs from its default");
@@ -369,7 +369,7 @@ fn tell_rabbitmq(loaded: &Loaded) {
         tracing::warn!(
             line = conf.line,
             name = conf.name,
-            "a setting of rabbitmq.conf means nothing here"
+            "ignoring unsupported rabbitmq.conf setting"
         );
     }
     if !lines.is_empty() {
@@ -380,11 +380,11 @@ fn tell_rabbitmq(loaded: &Loaded) {
         tracing::info!(
             settings = lines.len(),
             taken,
-            "rabbitmq.conf read; check-config tells what became of each setting"
+            "read rabbitmq.conf; run `sluicemq check-config` to see how each setting is used"
         );
     }
     if !loaded.unknown_variables.is_empty() {
         let names = loaded.unknown_variables.join(", ");
-        tracing::warn!(names, "environment variables that mean nothing here");
+        tracing::warn!(names, "ignoring unsupported environment variables");
     }
 }

@@ -34,6 +34,6 @@ fn tell(words: &str) {
     let told = address
         .and_then(|address| UnixDatagram::unbound()?.send_to_addr(words.as_bytes(), &address));
     if let Err(error) = told {
-        tracing::warn!(%error, "the service manager cannot be told of the broker's state");
+        tracing::warn!(%error, "failed to notify the service manager of the broker's state");
     }
 }

@@ -5,34 +5,35 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 use settings::{Assignment, Sources};
 
-/// SluiceMQ, an AMQP 0-9-1 broker. Without options it serves with built-in defaults and keeps its
-/// data in ./data.
+/// SluiceMQ, an AMQP 0-9-1 message broker. Without options, it starts with the default
+/// configuration and stores its data in ./data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Parser)]
 #[command(name = "sluicemq", version, disable_help_subcommand = true)]
 pub(crate) struct Options {
-    /// What to do instead of serving.
+    /// Command to run instead of starting the broker.
     #[command(subcommand)]
     pub(crate) task: Option<Task>,
 
-    /// Configuration file (YAML); conf.d/*.yaml beside it are read, too.
+    /// Configuration file (YAML). Files matching conf.d/*.yaml next to it are also read.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) config: Option<PathBuf>,
 
-    /// RabbitMQ's rabbitmq.conf, or the folder that has it and conf.d/*.conf; what it sets counts less than any other
-    /// source.
+    /// RabbitMQ's rabbitmq.conf, or the directory that contains it and conf.d/*.conf. All other
+    /// configuration sources override it.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) rabbitmq_conf: Option<PathBuf>,
 
-    /// Folder for everything durable, as the key node.data_dir.
+    /// Directory for all durable data (sets node.data_dir).
     #[arg(long, value_name = "DIR", global = true)]
     pub(crate) data_dir: Option<String>,
 
-    /// Lets this node of a cluster go on as the only one, when a majority is gone for good. What only the
-    /// others had is lost; they may come back with empty data folders only. Needs the value ACCEPT-LOSS.
+    /// Start this node as the only member of its cluster, after a majority of the nodes is
+    /// permanently lost. Data that only the other nodes had is lost, and they can rejoin only with
+    /// empty data directories. Confirm with the value ACCEPT-LOSS.
     #[arg(long, value_name = "ACCEPT-LOSS", value_parser = ["ACCEPT-LOSS"])]
     pub(crate) forget_others: Option<String>,
 
-    /// Sets one key, as in --set listeners.amqp=127.0.0.1:5673; may be repeated.
+    /// Set a configuration key, for example --set listeners.amqp=127.0.0.1:5673. Can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", global = true)]
     pub(crate) assignments: Vec<String>,
 }
@@ -40,21 +41,22 @@ pub(crate) struct Options {
 /// What the program can do besides serving.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Task {
-    /// Reads the configuration and the policy files, tells what is wrong or what differs from the
-    /// defaults, and ends.
+    /// Validate the configuration and policy files, and list the settings that differ from the
+    /// defaults.
     CheckConfig,
-    /// Tells what a key or a section means, its default, and its value here.
+    /// Describe a configuration key or section, with its default and configured values.
     Explain {
-        /// A key such as limits.heartbeat, or a section such as limits; all without one.
+        /// A key such as limits.heartbeat, or a section such as limits. Default: all keys.
         key: Option<String>,
     },
-    /// Reads a data folder that no broker uses, tells what is in it and what is damaged, and changes
-    /// nothing in it.
+    /// Check the data directory of a stopped node for damage and list its contents, without
+    /// changing it.
     CheckData {
-        /// The data folder.
+        /// The data directory.
         dir: PathBuf,
-        /// Saves the readable messages here: one file a queue, one JSON object a line.
-        #[arg(long, value_name = "FOLDER")]
+        /// Save the readable messages to this directory: one file per queue, one JSON object per
+        /// line.
+        #[arg(long, value_name = "OUTPUT_DIR")]
         salvage: Option<PathBuf>,
     },
     /// Make a stopped standalone node the first node of the configured cluster, keeping its
@@ -62,7 +64,7 @@ pub(crate) enum Task {
     ConvertToCluster,
     /// Print the completion script for a shell.
     Completions {
-        /// The shell.
+        /// The shell to generate the script for.
         shell: clap_complete::Shell,
     },
     /// Write the manual pages to a directory.
@@ -70,8 +72,8 @@ pub(crate) enum Task {
         /// Directory for the pages; created if it does not exist.
         dir: PathBuf,
     },
-    /// Lets a stopped node without a cluster start again after data files were lost. The messages
-    /// in those files are given up; check-data shows which queues are affected.
+    /// Allow a stopped standalone node to start again after data files were lost. The messages in
+    /// those files are lost; check-data shows which queues are affected.
     AcceptLoss {
         /// The data directory.
         dir: PathBuf,

@@ -194,9 +194,9 @@ impl<'a> Reload<'a> {
         };
         if !same {
             self.in_force = None;
-            let fault = "another node has other policy files and has put those into force; give all nodes the \
-                         same files";
-            tracing::error!(fault, "the policy files of this node are not in force");
+            let fault =
+                "another node has applied different policy files; give all nodes the same files";
+            tracing::error!(fault, "this node's policy files are no longer in effect");
             self.refuse_policies(vec![fault.to_owned()]);
         }
     }
@@ -211,7 +211,10 @@ impl<'a> Reload<'a> {
     fn refuse_configuration(&self, faults: impl Iterator<Item = String>) {
         let faults: Vec<String> = faults.collect();
         for fault in &faults {
-            tracing::error!(fault, "the configuration is not reloaded");
+            tracing::error!(
+                fault,
+                "failed to reload the configuration; keeping the previous one"
+            );
         }
         self.parts
             .broker
@@ -257,7 +260,7 @@ impl<'a> Reload<'a> {
         if !restart.is_empty() {
             tracing::warn!(
                 keys = restart.join(", "),
-                "other settings have changed, too; they take effect at the next start"
+                "some changed settings take effect only after a restart"
             );
         }
         self.requests.tell(|status| {
@@ -286,7 +289,7 @@ impl<'a> Reload<'a> {
         let defaults = wiring::defaults(wanted);
         tokio::spawn(async move {
             if let Err(refusal) = first_run::settle_defaults(&broker, defaults).await {
-                tracing::error!(%refusal, "the defaults of queues are not changed");
+                tracing::error!(%refusal, "failed to update the queue defaults");
             }
         });
     }
@@ -305,7 +308,7 @@ impl<'a> Reload<'a> {
                     .tell_files(FilesEvent::CertificatesReloaded, "");
             }
             Err(error) => {
-                tracing::error!(%error, "the certificates are not reloaded");
+                tracing::error!(%error, "failed to reload the TLS certificates; keeping the previous ones");
                 self.parts
                     .broker
                     .tell_files(FilesEvent::CertificatesRefused, &error.to_string());
@@ -322,7 +325,10 @@ impl<'a> Reload<'a> {
             Err(error) => {
                 let faults: Vec<String> = error.faults.iter().map(ToString::to_string).collect();
                 for fault in &faults {
-                    tracing::error!(fault, "the policy files are not put into force");
+                    tracing::error!(
+                        fault,
+                        "failed to apply the policy files; policies are unchanged"
+                    );
                 }
                 self.waiting = None;
                 self.refuse_policies(faults);
@@ -361,7 +367,7 @@ impl<'a> Reload<'a> {
                 tracing::info!(
                     policies = files.policies.len(),
                     changes = outcome.events.len(),
-                    "policy files are in force"
+                    "policy files applied"
                 );
                 self.tell_policies(&files);
                 self.in_force = Some((files, broker.metadata().version()));
@@ -369,13 +375,16 @@ impl<'a> Reload<'a> {
             Err(refusal) => {
                 let fault = match &refusal {
                     Refusal::VhostNotFound { vhost } => format!(
-                        "the policy files name the virtual host {:?}, which does not exist; they \
-                         are put into force when it is created",
+                        "the policy files refer to virtual host {:?}, which does not exist; they \
+                         will be applied when it is created",
                         vhost.as_str()
                     ),
                     other => other.to_string(),
                 };
-                tracing::error!(fault, "the policy files are not put into force");
+                tracing::error!(
+                    fault,
+                    "failed to apply the policy files; policies are unchanged"
+                );
                 self.refuse_policies(vec![fault]);
                 if matches!(refusal, Refusal::VhostNotFound { .. }) {
                     self.waiting = Some((files, version));

@@ -69,7 +69,7 @@ impl Serving {
         match ended {
             Ok((key, Ok(()))) => Failure::Served {
                 key,
-                why: "it returned".to_owned(),
+                why: "no error was reported".to_owned(),
             },
             Ok((key, Err(error))) => Failure::Served {
                 key,
@@ -89,9 +89,9 @@ impl Serving {
             match ended {
                 Ok((_, Ok(()))) => {}
                 Ok((key, Err(error))) => {
-                    tracing::warn!(key, %error, "a listener did not end well");
+                    tracing::warn!(key, %error, "listener failed during shutdown");
                 }
-                Err(error) => tracing::warn!(%error, "a listener did not end well"),
+                Err(error) => tracing::warn!(%error, "listener failed during shutdown"),
             }
         }
     }

@@ -43,7 +43,11 @@ impl Broken {
     pub(crate) fn fault(self, keys: &Keys, layers: &[Layer], settings: &Settings) -> Fault {
         let path = self.path;
         let tree = serde_yaml::to_value(settings).unwrap_or_else(|_| keys.defaults().clone());
-        let found = layer::plain(&path, path.value(&tree).unwrap_or(&Value::Null));
+        let found = match path.value(&tree) {
+            None | Some(Value::Null) => "not set".to_owned(),
+            Some(Value::String(text)) if text.is_empty() => "empty".to_owned(),
+            Some(value) => layer::plain(&path, value),
+        };
         Fault {
             origin: last_word(layers, &path).origin_of(&path, Aim::Value),
             key: Some(path.to_string()),
@@ -72,7 +76,7 @@ pub(crate) fn whole(settings: &Settings) -> Vec<Broken> {
 
 fn memory(settings: &Settings, broken: &mut Vec<Broken>) {
     let percent = settings.memory.producer_percent;
-    let rule = "must be a percentage from 0 to 100";
+    let rule = "it must be a percentage from 0 to 100";
     need(percent <= 100, "memory.producer_percent", rule, broken);
 }
 
@@ -84,10 +88,12 @@ fn flow(settings: &Settings, broken: &mut Vec<Broken>) {
             rule: rule.to_owned(),
         };
         if client.product.is_empty() {
-            broken.push(fault("name the client's product, as it announces it"));
+            broken.push(fault(
+                "set product to the product name that the client announces",
+            ));
         }
         if client.obeys_flow.is_none() && client.stops_acks_when_blocked.is_none() {
-            broken.push(fault("say obeys_flow or stops_acks_when_blocked of it"));
+            broken.push(fault("set obeys_flow, stops_acks_when_blocked or both"));
         }
     }
 }
@@ -116,8 +122,8 @@ fn tls(settings: &Settings, broken: &mut Vec<Broken>) {
     let tls = &settings.tls;
     let listeners = &settings.listeners;
     let is_served = listeners.amqps != Listen::Off || listeners.management_tls != Listen::Off;
-    let rule = "a TLS listener is on; name a PEM file, or set listeners.amqps and \
-                listeners.management_tls off";
+    let rule = "a TLS listener is enabled, so set it to a PEM file, or set listeners.amqps and \
+         listeners.management_tls to off";
     need(
         !is_served || tls.certificate.is_some(),
         "tls.certificate",
@@ -133,8 +139,8 @@ fn tls(settings: &Settings, broken: &mut Vec<Broken>) {
     need(
         tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
         "tls.client_authorities",
-        "tls.client_certificates asks for certificates; name the PEM file of the authorities \
-         that they are checked against",
+        "tls.client_certificates is enabled, so set it to a PEM file of the CA certificates that \
+         verify clients",
         broken,
     );
     need(
@@ -157,23 +163,23 @@ fn auth(settings: &Settings, broken: &mut Vec<Broken>) {
     need(
         known,
         "auth.mechanisms",
-        format!("choose among {choice}"),
+        format!("valid mechanisms are {choice}"),
         broken,
     );
     let some = !auth.mechanisms.is_empty();
     need(
         some,
         "auth.mechanisms",
-        format!("offer at least one of {choice}"),
+        format!("list at least one of {choice}"),
         broken,
     );
     let named = !auth.default_user.is_empty();
-    need(named, "auth.default_user", "a user needs a name", broken);
+    need(named, "auth.default_user", "set it to a user name", broken);
     let named = !auth.default_vhost.is_empty();
     need(
         named,
         "auth.default_vhost",
-        "a virtual host needs a name",
+        "set it to a virtual host name",
         broken,
     );
 }
@@ -235,7 +241,7 @@ fn limits(settings: &Settings, broken: &mut Vec<Broken>) {
     let rule = format!("it must be from 1 to {CONNECTIONS_MAX}");
     need(connections, "limits.max_connections", rule, broken);
     let timeout_ms = limits.handshake_timeout.as_ms();
-    let rule = "no client can log in within no time; the default is 10s";
+    let rule = "it must be greater than 0; the default is 10s";
     need(timeout_ms > 0, "limits.handshake_timeout", rule, broken);
     heartbeat(limits.heartbeat, broken);
 }
@@ -246,8 +252,8 @@ fn heartbeat(heartbeat: Timeout, broken: &mut Vec<Broken>) {
     need(
         whole_seconds && ms <= HEARTBEAT_MS_MAX,
         "limits.heartbeat",
-        "it must be whole seconds, at most 65535s; a number alone counts milliseconds, \
-         so write 60s for a minute",
+        "it must be whole seconds, at most 65535s; a plain number means milliseconds, so write \
+         60s for a minute",
         broken,
     );
 }
@@ -303,8 +309,8 @@ fn cluster(settings: &Settings, broken: &mut Vec<Broken>) {
     }
     let Some(members) = cluster.members() else {
         let rule = format!(
-            "write each node as NUMBER@HOST:PORT, such as 1@10.0.0.1:25672, or all behind one name as \
-             1-3@NAME:PORT; numbers go up to {NODE_MAX}"
+            "write each node as NUMBER@HOST:PORT, such as 1@10.0.0.1:25672, or nodes that share \
+             one DNS name as 1-3@NAME:PORT; numbers go up to {NODE_MAX}"
         );
         return need(false, "cluster.nodes", rule, broken);
     };
@@ -314,25 +320,25 @@ fn cluster(settings: &Settings, broken: &mut Vec<Broken>) {
     need(
         numbers.len() == members.len(),
         "cluster.nodes",
-        "each node has a number of its own",
+        "each node must have a unique number",
         broken,
     );
     need(
         numbers.contains(&cluster.node),
         "cluster.node",
-        "it must be the number that this node has in cluster.nodes",
+        "it must be this node's number in cluster.nodes",
         broken,
     );
     need(
         !cluster.secret.reveal().is_empty(),
         "cluster.secret",
-        "the nodes of a cluster need a secret, the same on each",
+        "a cluster needs a secret; set the same one on every node",
         broken,
     );
     need(
         settings.listeners.cluster != Listen::Off,
         "listeners.cluster",
-        "the other nodes must be able to reach this one; by convention on 25672",
+        "the other nodes must be able to connect to this one; set a port, usually 25672",
         broken,
     );
     let tls = &settings.tls;
@@ -365,7 +371,7 @@ fn log(settings: &Settings, broken: &mut Vec<Broken>) {
         .split(',')
         .all(|rule| is_rule(rule.trim()));
     let rule = format!(
-        "write one of {}, and exceptions after commas as in info,storage=debug",
+        "use one of {}, optionally followed by levels for components, as in info,storage=debug",
         LEVELS.join(", ")
     );
     need(holds, "log.level", rule, broken);

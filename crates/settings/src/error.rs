@@ -177,7 +177,7 @@ impl fmt::Display for Fault {
         write!(f, "{}: ", self.origin)?;
         match &self.key {
             Some(key) => self.problem.tell(f, &format!("`{key}`")),
-            None => self.problem.tell(f, "the whole"),
+            None => self.problem.tell(f, "the top level"),
         }
     }
 }
@@ -212,7 +212,8 @@ impl Problem {
             Self::TooLarge { max_bytes } => {
                 write!(
                     f,
-                    "is larger than {max_bytes} bytes; is this a configuration file?"
+                    "the file is larger than the limit of {max_bytes} bytes; check that it is a \
+                     configuration file"
                 )
             }
             Self::Syntax { why, hint } => write!(f, "not valid YAML: {why}{}", tail(hint)),
@@ -241,14 +242,15 @@ impl Problem {
             Self::Tagged { tag } => {
                 write!(
                     f,
-                    "{key} has the tag {tag}, which means nothing here; take it away"
+                    "{key} has the tag {tag}, but YAML tags are not supported; remove it"
                 )
             }
             Self::OutOfRange { found, rule } => write!(f, "{key} is {found}; {rule}"),
             Self::Unsound { why } => {
                 write!(
                     f,
-                    "valid layers do not fit together: {why}; this is a fault of the program"
+                    "failed to merge the configuration sources: {why}; this is a bug, please \
+                     report it"
                 )
             }
             Self::Refused { why } => write!(f, "{key}: {why}"),
@@ -272,6 +274,6 @@ fn tell_unknown(
     write!(f, "unknown key {key}; ")?;
     match nearest {
         Some(nearest) => write!(f, "did you mean `{nearest}`?"),
-        None => write!(f, "the keys here are {}", siblings.join(", ")),
+        None => write!(f, "valid keys are {}", siblings.join(", ")),
     }
 }

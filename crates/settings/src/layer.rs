@@ -311,9 +311,9 @@ fn prune_entry(keys: &Keys, path: &KeyPath, entry: &mut Value, found: &mut Vec<F
 fn not_a_name(name: &Value) -> Problem {
     let found = yaml::show(name);
     Problem::BadValue {
-        hint: yaml_trap(name, &found, "a text"),
+        hint: yaml_trap(name, &found, "a string"),
         found,
-        expected: "a text".to_owned(),
+        expected: "a string".to_owned(),
     }
 }
 
@@ -388,10 +388,10 @@ pub(crate) fn plain(path: &KeyPath, value: &Value) -> String {
 
 fn words_for(expected: &str) -> &str {
     match expected {
-        "a string" | "path string" | "string" => "a text",
+        "a string" | "path string" | "string" => "a string",
         "a boolean" => "true or false",
         "a sequence" => "a list, as in [a, b]",
-        "a map" => "names with keys of their own, as in {name: {key: value}}",
+        "a map" => "a map of names to settings, as in {name: {key: value}}",
         "u16" => "a whole number from 0 to 65535",
         "u32" => "a whole number from 0 to 4294967295",
         other => other,
@@ -401,9 +401,12 @@ fn words_for(expected: &str) -> &str {
 /// Explains what YAML made of a value that looks right to its writer.
 fn yaml_trap(value: &Value, shown: &str, expected: &str) -> Option<String> {
     match value {
-        Value::Null => Some("write a value, or leave the key out for its default".to_owned()),
-        Value::Bool(_) | Value::Number(_) if expected == "a text" => {
-            Some(format!("write it in quotes: \"{shown}\""))
+        Value::Null => Some("set a value, or remove the key to use its default".to_owned()),
+        Value::Bool(_) | Value::Number(_) if expected == "a string" => {
+            Some(match shown == HIDDEN {
+                true => "put it in quotes".to_owned(),
+                false => format!("put it in quotes: \"{shown}\""),
+            })
         }
         Value::String(text) => string_trap(text, expected),
         _ => None,
@@ -412,10 +415,10 @@ fn yaml_trap(value: &Value, shown: &str, expected: &str) -> Option<String> {
 
 fn string_trap(text: &str, expected: &str) -> Option<String> {
     if expected == "true or false" && ["yes", "no", "on", "off", "y", "n"].contains(&text) {
-        return Some("only true and false are truth values".to_owned());
+        return Some("yes, no, on and off are not accepted".to_owned());
     }
     if expected.ends_with("or off") && ["no", "none", "never", "disabled"].contains(&text) {
-        return Some("write off".to_owned());
+        return Some("use off".to_owned());
     }
     if !expected.starts_with("a whole number") || text.is_empty() {
         return None;
@@ -423,14 +426,14 @@ fn string_trap(text: &str, expected: &str) -> Option<String> {
     if text.bytes().all(|b| b.is_ascii_digit()) {
         let leads_with_zero = text.len() > 1 && text.starts_with('0');
         let hint = if leads_with_zero {
-            "a number does not start with 0"
+            "remove the leading zero"
         } else {
-            "write it without quotes"
+            "remove the quotes"
         };
         return Some(hint.to_owned());
     }
     let digits_only = text
         .bytes()
         .all(|b| b.is_ascii_digit() || b == b'_' || b == b',');
-    digits_only.then(|| "write the digits alone".to_owned())
+    digits_only.then(|| "remove the digit separators".to_owned())
 }

@@ -192,7 +192,9 @@ fn files_in(folder: &Path, ending: &str) -> Result<Vec<PathBuf>, String> {
             found.push(path);
         }
         if found.len() > CONF_D_FILES_MAX {
-            return Err(format!("it holds more than {CONF_D_FILES_MAX} files"));
+            return Err(format!(
+                "the directory has more than {CONF_D_FILES_MAX} files"
+            ));
         }
     }
     found.sort();
@@ -279,8 +281,8 @@ fn variable_layers(
 
 fn not_a_text(variable: &str, key: String) -> Fault {
     let problem = Problem::BadValue {
-        found: "octets that are no UTF-8".to_owned(),
-        expected: "a text".to_owned(),
+        found: "bytes that are not valid UTF-8".to_owned(),
+        expected: "a string".to_owned(),
         hint: None,
     };
     Fault {

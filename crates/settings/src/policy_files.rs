@@ -162,9 +162,9 @@ impl Reader<'_> {
                 None => {
                     let shown = yaml::show_key(key);
                     let problem = Problem::BadValue {
-                        hint: Some(format!("write it in quotes: \"{shown}\"")),
+                        hint: Some(format!("put it in quotes: \"{shown}\"")),
                         found: shown.clone(),
-                        expected: "a text".to_owned(),
+                        expected: "a string".to_owned(),
                     };
                     self.fault(&path.child(&shown), Aim::Key, problem);
                 }
@@ -189,7 +189,7 @@ impl Reader<'_> {
                 continue;
             }
             let path = root.child(key);
-            for (name, vhost) in self.section(&path, value, &["the names of virtual hosts"]) {
+            for (name, vhost) in self.section(&path, value, &["virtual host names"]) {
                 self.vhost(&path.child(name), &VhostName::new(name), vhost);
             }
         }
@@ -272,7 +272,7 @@ impl Reader<'_> {
         let key = (vhost.to_string(), scope, form.name.to_string());
         if let Some(first) = self.seen.insert(key, self.path.to_owned()) {
             let why = format!(
-                "a policy {:?} is written twice, first in {}; keep one of them",
+                "policy {:?} is defined twice, first in {}; keep one of them",
                 form.name,
                 first.display()
             );
@@ -301,7 +301,10 @@ impl Reader<'_> {
         };
         match Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost) {
             Ok(_) if self.read.defaults.iter().any(|other| other.vhost == *vhost) => {
-                let why = format!("the defaults of {vhost:?} are in another file, too; keep one");
+                let why = format!(
+                    "the defaults of virtual host {vhost:?} are also set in another file; keep \
+                     only one definition"
+                );
                 self.fault(path, Aim::Value, Problem::Refused { why });
             }
             Ok(_) => self.read.defaults.push(FileDefaults {
@@ -342,12 +345,12 @@ impl Reader<'_> {
         }
         let found = yaml::show(value);
         let hint = match value {
-            Value::Bool(_) | Value::Number(_) => Some(format!("write it in quotes: \"{found}\"")),
+            Value::Bool(_) | Value::Number(_) => Some(format!("put it in quotes: \"{found}\"")),
             _ => None,
         };
         let problem = Problem::BadValue {
             found,
-            expected: "a text".to_owned(),
+            expected: "a string".to_owned(),
             hint,
         };
         self.fault(path, Aim::Value, problem);
@@ -362,8 +365,8 @@ impl Reader<'_> {
         let (key, problem) = match why {
             PolicyFault::Pattern { problem, position } => {
                 let why = format!(
-                    "not a regular expression: {problem} at character {}; \
-                     write it in single quotes, so that YAML leaves backslashes alone",
+                    "invalid regular expression: {problem} at character {}; put it in single \
+                     quotes so that YAML does not interpret backslashes",
                     position + 1
                 );
                 ("pattern", Problem::Refused { why })
@@ -402,8 +405,7 @@ impl Reader<'_> {
                 for (key, _) in entries {
                     let user_only = policy_key_names(PolicyScope::User).any(|name| name == &**key);
                     if user_only {
-                        let why = "operator policies may not hold this key; \
-                                   write it in a policy"
+                        let why = "this key is not allowed in operator policies; set it in a regular policy"
                             .to_owned();
                         self.fault(&path.child(key), Aim::Key, Problem::Refused { why });
                     } else {

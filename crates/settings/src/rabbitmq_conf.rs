@@ -99,29 +99,57 @@ const NAMES: &[(&str, &str, Convert)] = &[
 
 /// Settings that this broker has no use for, with the reason.
 const NOT_NEEDED: &[(&str, &str)] = &[
-    ("management.", "the HTTP API is always there"),
-    ("prometheus.", "metrics are always there"),
-    ("plugins.", "nothing is a plugin here"),
-    ("tcp_listen_options.", "sockets are set up by the broker"),
-    ("ssl_options.depth", "chains are checked as a whole"),
+    (
+        "management.load_definitions",
+        "use load_definitions instead",
+    ),
+    (
+        "management.",
+        "the HTTP API is built in and has no such setting",
+    ),
+    (
+        "prometheus.",
+        "metrics are built in and have no such setting",
+    ),
+    ("plugins.", "SluiceMQ has no plugins"),
+    (
+        "tcp_listen_options.",
+        "the broker chooses its own socket options",
+    ),
+    (
+        "ssl_options.depth",
+        "the whole certificate chain is always verified",
+    ),
     (
         "ssl_options.honor_",
-        "the server's order of ciphers always counts",
+        "the server's cipher order is always used",
     ),
-    ("num_acceptors.", "one task accepts"),
+    ("num_acceptors.", "each listener has a single acceptor"),
     ("collect_statistics", "statistics are always collected"),
-    ("queue_index_", "the store decides by itself"),
-    ("quorum_queue.", "see the section quorum"),
-    ("raft.", "see the section storage"),
+    (
+        "queue_index_",
+        "the message store has no queue index settings",
+    ),
+    (
+        "quorum_queue.",
+        "see the `quorum` section of the configuration",
+    ),
+    ("raft.", "see the `storage` section of the configuration"),
     (
         "classic_queue.",
-        "classic queues keep their messages in the common store",
+        "classic queues use the shared message store",
     ),
     ("log.", "the log goes to standard error"),
     ("distribution.", "there is no Erlang distribution"),
     ("net_ticktime", "there is no Erlang distribution"),
-    ("deprecated_features.", "see the documentation of each"),
-    ("auth_backends.1", "the internal backend is the only one"),
+    (
+        "deprecated_features.",
+        "deprecated features cannot be switched on or off",
+    ),
+    (
+        "auth_backends.1",
+        "only the internal authentication backend is supported",
+    ),
 ];
 
 fn plain(value: &str) -> Option<String> {
@@ -254,7 +282,8 @@ impl Conf<'_> {
                 key: None,
                 problem: Problem::Malformed {
                     why: format!(
-                        "{text:?} is no setting; a line of rabbitmq.conf is NAME = VALUE or a comment"
+                        "{text:?} is not a valid setting; each line of rabbitmq.conf must be NAME \
+                         = VALUE or a comment"
                     ),
                 },
             });
@@ -362,7 +391,7 @@ impl Conf<'_> {
                 self.set(line, "tls.minimum_version", "1.3");
             }
             "tlsv1.3" => {}
-            _ => return Understood::NotNeeded("versions before 1.2 are not spoken"),
+            _ => return Understood::NotNeeded("TLS versions before 1.2 are not supported"),
         }
         Understood::As("tls.minimum_version")
     }
@@ -573,7 +602,10 @@ ssl_cert_login_from = common_name
             "{told}"
         );
         let error = loaded("heartbeat\n").expect_err("a fault");
-        assert!(error.to_string().contains("is no setting"), "{error}");
+        assert!(
+            error.to_string().contains("is not a valid setting"),
+            "{error}"
+        );
     }
 
     #[test]

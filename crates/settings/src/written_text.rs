@@ -20,7 +20,7 @@ fn narrow(octets: Vec<u8>) -> Result<String, String> {
         let valid = error.utf8_error().valid_up_to();
         let before = error.as_bytes().get(..valid).unwrap_or_default();
         let line = 1 + before.iter().filter(|octet| **octet == b'\n').count();
-        format!("line {line} is not written in UTF-8; save the file as UTF-8")
+        format!("line {line} is not valid UTF-8; save the file as UTF-8")
     })
 }
 
@@ -29,7 +29,11 @@ fn wide(octets: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
     match String::from_utf16(&units) {
         Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err("it begins as UTF-16 and does not go on as such; save the file as UTF-8".into()),
+        _ => Err(
+            "the file has a UTF-16 byte order mark but is not valid UTF-16; save the file as \
+             UTF-8"
+                .into(),
+        ),
     }
 }
 
@@ -52,7 +56,7 @@ mod tests {
     #[test]
     fn what_is_no_text_is_told_with_its_line() {
         let why = written_text(b"a: 1\nb: caf\xE9\n".to_vec()).unwrap_err();
-        assert!(why.starts_with("line 2 is not written in UTF-8"), "{why}");
+        assert!(why.starts_with("line 2 is not valid UTF-8"), "{why}");
         assert!(written_text(vec![0xFF, 0xFE, 0x61]).is_err());
     }
 }

@@ -69,13 +69,13 @@ fn text_fault(text: &str, error: &serde_yaml::Error) -> TextFault {
 
 fn syntax_hint(text: &str, place: Option<Place>, why: &str) -> Option<String> {
     if why.contains("more than one document") {
-        return Some("keep one document, without `---` in the middle of the file".to_owned());
+        return Some("remove the `---` separator from the middle of the file".to_owned());
     }
     let line = text.lines().nth(place?.line.checked_sub(1)?)?;
     let indent: String = line.chars().take_while(|c| c.is_whitespace()).collect();
     indent
         .contains('\t')
-        .then(|| "a tab stands in the indentation; YAML wants spaces".to_owned())
+        .then(|| "indent with spaces, not tabs".to_owned())
 }
 
 /// What of a path's end is meant.

@@ -44,7 +44,7 @@ pub(crate) fn adopt(
         let unwanted = owner.relocated(Tier::Durable, store, &moved);
         segments.release(store, &unwanted);
     }
-    tracing::debug!(file = %sealed.id, %store, segment, items = entries.len(), "journal file adopted");
+    tracing::debug!(file = %sealed.id, %store, segment, items = entries.len(), "journal file reused as a segment");
     Ok(entries.len())
 }
 

@@ -125,7 +125,8 @@ impl Background {
             if self.owner.applies_by_writing() && self.pool.is_overdraft_due(since.elapsed()) {
                 self.pool.overdraw();
                 since = Instant::now();
-                tracing::warn!(file = %file.id, "the journal goes beyond its cap, and publishers are held: its oldest file waits for other nodes");
+                tracing::warn!(file = %file.id, "journal exceeded storage.journal_cap while its oldest file waits for other \
+                     nodes; publishers are blocked");
                 self.owner.overdrawn(true);
             }
             self.manifest.save_if_due()?;
@@ -153,7 +154,7 @@ impl Background {
         tracing::debug!(file = %file.id, stores = touched.len(), adopted, copied, "journal file flushed");
         self.owner.released(file.id);
         if self.pool.end_overdraft() {
-            tracing::info!("the journal is within its cap again");
+            tracing::info!("journal is back within storage.journal_cap");
             self.owner.overdrawn(false);
         }
         Ok(())

@@ -210,16 +210,16 @@ fn check_states(
                 path,
                 offset: 0,
                 until: 0,
-                what: "the file, which is missing",
+                what: "the file is missing",
             });
             return Ok(());
         }
         opened => opened.during("open", &path)?,
     };
-    checked.bytes += file.len().during("measure", &path)?;
+    checked.bytes += file.len().during("stat", &path)?;
     let states = match checkpoint::read_states(&*file, &path) {
         Err(StorageError::Corrupt { path, offset, what }) => {
-            let until = file.len().during("measure", &path)?;
+            let until = file.len().during("stat", &path)?;
             checked.damage.push(Damage {
                 path,
                 offset,
@@ -304,7 +304,7 @@ fn check_segments(
 /// A file that may be a gibibyte, but seldom is.
 fn read_whole(disk: &dyn Disk, path: &Path) -> Result<Bytes> {
     let file = disk.open(path).during("open", path)?;
-    let len = file.len().during("measure", path)?;
+    let len = file.len().during("stat", path)?;
     let mut bytes = vec![0; len as usize];
     let read = read_full_at(&*file, &mut bytes, 0).during("read", path)?;
     bytes.truncate(read);

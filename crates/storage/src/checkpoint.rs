@@ -87,7 +87,7 @@ impl Checkpoints {
         let is_older = reader.format < format::FORMAT;
         state.bytes = reader.read(|entry| state.apply(entry))?;
         // A torn set at the end is cut; what a killed process wrote may not be durable yet.
-        file.set_len(state.bytes).during("cut", &path)?;
+        file.set_len(state.bytes).during("truncate", &path)?;
         file.sync().during("sync", &path)?;
         // An upgrade counts as a set, so that a copy from before it is recognized as older.
         state.serial += u64::from(is_older);
@@ -153,7 +153,7 @@ impl Checkpoints {
         for (store, covered, blob) in set {
             let newer = state.places.get(store);
             if newer.is_some_and(|newer| newer.covered > *covered) {
-                tracing::debug!(%store, covered, "an older state of a store is not kept");
+                tracing::debug!(%store, covered, "skipped an outdated checkpoint of a store");
                 continue;
             }
             entries.push(Entry::Put(*store, writer.put(*store, *covered, blob)?));
@@ -393,7 +393,7 @@ fn read_blob(file: &dyn DiskFile, path: &Path, place: &Place) -> Result<Bytes> {
         return Err(StorageError::Corrupt {
             path,
             offset,
-            what: "a checkpoint",
+            what: "invalid checkpoint",
         });
     }
     Ok(blob.into())

@@ -16,7 +16,7 @@ use crate::loss::{Loss, summary};
 #[derive(Debug, Error)]
 pub enum StorageError {
     /// The operator's or caller's fault: an option out of its bounds.
-    #[error("option {name} is {value}, but must lie between {min} and {max}")]
+    #[error("option {name} is {value}, but must be between {min} and {max}")]
     OptionOutOfBounds {
         /// Name of the field in `Options`.
         name: &'static str,
@@ -36,7 +36,7 @@ pub enum StorageError {
         lock: PathBuf,
     },
     /// The operator's fault: written by a newer release.
-    #[error("{} has format {found}, this release reads up to {known}", path.display())]
+    #[error("{} has format version {found}, but this release supports only versions up to {known}", path.display())]
     NewerFormat {
         /// The file.
         path: PathBuf,
@@ -46,7 +46,7 @@ pub enum StorageError {
         known: u16,
     },
     /// The operator's fault: a file is gone without which the others mean nothing.
-    #[error("{} is missing, but there are journal files or segments beside it", path.display())]
+    #[error("{} is missing, but the data directory contains journal files or segments", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
@@ -55,7 +55,7 @@ pub enum StorageError {
     #[error("stored data is lost: {}", summary(.0))]
     Lost(Vec<Loss>),
     /// The caller's fault: an item larger than a segment can ever hold.
-    #[error("an item of {bytes} bytes is over the maximum of {bytes_max}")]
+    #[error("an item of {bytes} bytes exceeds the maximum of {bytes_max}")]
     ItemTooLarge {
         /// Bytes of the item.
         bytes: u64,
@@ -111,7 +111,7 @@ impl StorageError {
 /// Why the storage takes no more work. After the first failed write or sync nothing is retried: what
 /// the disk holds can be known only by reading it afresh, that is by a restart.
 #[derive(Debug, Clone, Error)]
-#[error("storage is stopped after a failure: {why}")]
+#[error("storage stopped after a failure: {why}")]
 pub struct Poisoned {
     /// The text of the first failure.
     pub why: Arc<str>,
@@ -121,7 +121,7 @@ pub struct Poisoned {
 #[derive(Debug, Clone, Error)]
 pub enum AppendError {
     /// The caller's fault.
-    #[error("a record of {bytes} bytes is over the maximum of {bytes_max}")]
+    #[error("a record of {bytes} bytes exceeds the maximum of {bytes_max}")]
     TooLarge {
         /// Payload bytes of the record.
         bytes: u64,

@@ -101,7 +101,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Stored>> {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             opened => opened.during("open", &path)?,
         };
-        let mut bytes = vec![0; file.len().during("measure", &path)? as usize];
+        let mut bytes = vec![0; file.len().during("stat", &path)? as usize];
         read_full_at(&*file, &mut bytes, 0).during("read", &path)?;
         match format::decode(&bytes) {
             Some(Decoded::Valid {
@@ -268,7 +268,7 @@ impl Manifest {
         self.delay_ms.store(delay_ms, Ordering::Relaxed);
         let dir = self.segments_dir.as_path();
         if listing.file_bytes() > old.file_bytes()
-            && self.disk.free_bytes(dir).during("measure", dir)? < 2 * (bytes + BLOCK_BYTES)
+            && self.disk.free_bytes(dir).during("stat", dir)? < 2 * (bytes + BLOCK_BYTES)
         {
             // New files are listed once there is space, so that removals do not wait for it.
             listing.journal.retain(|id, _| old.journal.contains_key(id));

@@ -162,7 +162,7 @@ impl<'a> Moving<'a> {
             };
             let Some(bytes) = bytes else {
                 tracing::error!(%store, segment = location.segment, offset = location.offset,
-                    id = item.id, "an item is damaged; its segment is not compacted");
+                    id = item.id, "skipped compaction of a segment that contains a damaged item");
                 unreadable += 1;
                 continue;
             };

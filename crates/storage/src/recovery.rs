@@ -177,7 +177,7 @@ impl Recovery {
             return Err(StorageError::Corrupt {
                 path,
                 offset: end,
-                what: "a record",
+                what: "invalid record",
             });
         }
         let Some(scan) = scan.filter(|scan| scan.records > 0) else {
@@ -248,7 +248,7 @@ impl Ahead {
         self.bytes = 0;
         let sent = self.loads.send(std::mem::take(&mut self.load));
         // Only a visitor that failed listens no more, and then its own error is told.
-        sent.map_err(|_| StorageError::WrongState("not wanted any more"))
+        sent.map_err(|_| StorageError::WrongState("no longer being replayed"))
     }
 }
 

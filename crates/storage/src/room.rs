@@ -68,7 +68,9 @@ impl Room {
         };
         if self.waiting.fetch_add(1, Ordering::AcqRel) == 0 {
             match is_disk_full {
-                true => tracing::error!("the disk is full; what is to be stored waits for room"),
+                true => {
+                    tracing::error!("the disk is full; writes are paused until disk space is freed")
+                }
                 false => tracing::error!(
                     "out of file descriptors; the storage waits for one and publishers are blocked. \
                      Close connections or raise the open files limit"
@@ -78,7 +80,7 @@ impl Room {
         let done = self.retry(is_shortage, &mut call);
         if self.waiting.fetch_sub(1, Ordering::AcqRel) == 1 && done.is_ok() {
             match is_disk_full {
-                true => tracing::info!("the disk has room again"),
+                true => tracing::info!("disk space is available again; writes resumed"),
                 false => tracing::info!("file descriptors are available again"),
             }
         }

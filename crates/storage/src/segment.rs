@@ -234,7 +234,7 @@ impl SegmentStore {
         run.get(location).ok_or_else(|| StorageError::Corrupt {
             path: self.files.path((store, location.segment)),
             offset: u64::from(location.offset),
-            what: "an item of a segment",
+            what: "invalid segment item",
         })
     }
 
@@ -487,7 +487,7 @@ impl SegmentStore {
             held.account.lock().surveyed(key.1, found);
             // Only an adopted file has a footer that is known to be durable, and needs it.
             let bytes = match found.is_adopted {
-                true => segment.file.len().during("measure", &segment.path)?,
+                true => segment.file.len().during("stat", &segment.path)?,
                 false => found.file_bytes,
             };
             self.files.note(key, &*segment.file, bytes)?;
@@ -524,7 +524,7 @@ impl SegmentStore {
             return segment
                 .file
                 .set_len(contents.end)
-                .during("cut", &segment.path);
+                .during("truncate", &segment.path);
         }
         writer::write_footer(segment, &contents.entries, contents.end)
     }

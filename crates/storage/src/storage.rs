@@ -186,7 +186,7 @@ impl Storage {
     ) -> Result<Journal<T>> {
         let mut running = self.running.lock();
         if running.is_some() || self.stop.load(Ordering::Acquire) {
-            return Err(StorageError::WrongState("started already"));
+            return Err(StorageError::WrongState("already started"));
         }
         let Replayed {
             next,
@@ -228,7 +228,7 @@ impl Storage {
             .filter(|running| running.background.is_none())
         else {
             return Err(StorageError::WrongState(
-                "not started, or has an owner already",
+                "not started, or already has an owner",
             ));
         };
         let background = Background {
@@ -317,7 +317,7 @@ impl Storage {
 
     /// Bytes that may still be written to the file system of the directory.
     pub fn free_bytes(&self) -> Result<u64> {
-        self.disk.free_bytes(&self.dir).during("measure", &self.dir)
+        self.disk.free_bytes(&self.dir).during("stat", &self.dir)
     }
 
     /// Whether a write waits because the disk is full. It goes on by itself once there is room.
@@ -382,7 +382,7 @@ impl Storage {
 impl Drop for Storage {
     fn drop(&mut self) {
         if let Err(error) = self.shutdown() {
-            tracing::error!(%error, "storage ended with an error");
+            tracing::error!(%error, "failed to shut down the storage cleanly");
         }
     }
 }

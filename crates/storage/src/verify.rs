@@ -80,7 +80,7 @@ fn segment_loss(disk: &dyn Disk, path: &Path, listed: ListedSegment) -> Result<O
     let Some(file) = open_existing(disk, path)? else {
         return Ok(Some(LossKind::Missing));
     };
-    let bytes = file.len().during("measure", path)?;
+    let bytes = file.len().during("stat", path)?;
     let expected_bytes = listed.bytes;
     // A truncated file may be too short to have a fingerprint.
     let found = manifest::fingerprint(&*file, path, bytes.min(expected_bytes))?;

@@ -134,7 +134,7 @@ pub(super) async fn carry(
     tracing::info!(
         from,
         to,
-        "a link between two other nodes goes through this one"
+        "started relaying a cluster link between two other nodes"
     );
     let (mut near_read, mut near_write) = split(stream);
     let (mut far_read, mut far_write) = split(onward);
@@ -145,7 +145,7 @@ pub(super) async fn carry(
     tracing::info!(
         from,
         to,
-        "a link between two other nodes is not relayed any more"
+        "stopped relaying a cluster link between two other nodes"
     );
     // Whichever end hung up has its reasons.
     let _ = ended;

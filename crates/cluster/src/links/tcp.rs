@@ -60,13 +60,13 @@ pub enum LinkError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// Something else than a node answers.
-    #[error("the other end is not a node of this kind")]
+    #[error("the peer is not a SluiceMQ cluster node")]
     NotANode,
     /// The nodes' secrets differ.
     #[error("the cluster secret differs: cluster.secret must be the same on every node")]
     Secret,
     /// Two nodes share an address, or a number.
-    #[error("node {} was expected there, node {} answers", expected.0, found.0)]
+    #[error("expected node {} at this address, but node {} answered; check `cluster.nodes`", expected.0, found.0)]
     WrongNode {
         /// Who should be there.
         expected: NodeId,
@@ -77,7 +77,10 @@ pub enum LinkError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The programs are too far apart.
-    #[error("the other node speaks versions {min} to {max} of the cluster protocol")]
+    #[error(
+        "incompatible cluster protocol: the other node supports versions {min} to {max}; upgrade \
+         the older node"
+    )]
     Version {
         /// Its oldest.
         min: u16,
@@ -85,7 +88,7 @@ pub enum LinkError {
         max: u16,
     },
     /// The handshake took too long.
-    #[error("the other node does not answer")]
+    #[error("the handshake with the other node timed out")]
     TimedOut,
     /// A node that was asked to relay a link cannot.
     #[error("no other node can relay the link")]
@@ -340,9 +343,9 @@ async fn keep_link(links: Weak<Links>, peer: Arc<Peer>, terms: LinkTerms, others
                 pause = REDIAL_AFTER_MIN;
                 let through = way.through().map(|node| node.0);
                 let (node, address) = (peer.node.0, &peer.address);
-                tracing::info!(node, address, through, "link is up");
+                tracing::info!(node, address, through, "cluster link is up");
                 next = write_link(&links, &peer, way, &terms).await;
-                tracing::warn!(node, address, through, "link is down");
+                tracing::warn!(node, address, through, "cluster link is down");
                 if next.is_some() {
                     continue;
                 }
@@ -350,7 +353,12 @@ async fn keep_link(links: Weak<Links>, peer: Arc<Peer>, terms: LinkTerms, others
             Err(error) => {
                 let why = error.to_string();
                 if why != told {
-                    tracing::warn!(node = peer.node.0, address = peer.address, why, "no link");
+                    tracing::warn!(
+                        node = peer.node.0,
+                        address = peer.address,
+                        why,
+                        "failed to connect to cluster node"
+                    );
                     told = why;
                 }
             }
@@ -432,7 +440,7 @@ impl Peer {
         introduction::exchange(stream, &terms.identity, version, Role::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;
-        tracing::debug!(node, version, "a version of the frames is agreed on");
+        tracing::debug!(node, version, "negotiated the cluster protocol version");
         Ok(())
     }
 }
@@ -461,8 +469,8 @@ async fn write_link(
                 _ => return,
             }
             let why = match beat[0] {
-                ECHO_STRANGER => "it does not know this node, which waits to be let in",
-                ECHO_FORGOTTEN => "its cluster has forgotten this node",
+                ECHO_STRANGER => "this node has not been admitted to its cluster yet",
+                ECHO_FORGOTTEN => "this node was removed from its cluster",
                 _ => {
                     // It listens from here on, and has heard nothing of what was said before.
                     if let (true, Some(links)) = (std::mem::take(&mut is_ignored), links.upgrade())
@@ -474,7 +482,11 @@ async fn write_link(
                 }
             };
             if !std::mem::replace(&mut is_ignored, true) {
-                tracing::warn!(node = peer.node.0, why, "the other node does not listen");
+                tracing::warn!(
+                    node = peer.node.0,
+                    why,
+                    "the other node is ignoring this node's messages"
+                );
             }
         }
     };
@@ -541,20 +553,20 @@ async fn listen(links: Weak<Links>, listener: TcpListener, terms: LinkTerms, pee
                         Err(LinkError::Io(error))
                             if error.kind() == io::ErrorKind::UnexpectedEof =>
                         {
-                            tracing::debug!(%address, "a link from another node ended");
+                            tracing::debug!(%address, "incoming cluster link closed");
                         }
                         Err(LinkError::NoRelay) => {
-                            tracing::debug!(%address, "a link cannot be relayed");
+                            tracing::debug!(%address, "failed to relay a cluster link");
                         }
                         Err(error) => {
-                            tracing::warn!(%address, %error, "a link from another node ended");
+                            tracing::warn!(%address, %error, "incoming cluster link closed");
                         }
                         Ok(()) => {}
                     }
                 });
             }
             Ok(Err(error)) => {
-                tracing::warn!(%error, "no link can be accepted");
+                tracing::warn!(%error, "failed to accept a cluster link");
                 time::sleep(REDIAL_AFTER_MIN).await;
             }
             Err(_) => {}

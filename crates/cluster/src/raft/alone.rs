@@ -27,7 +27,8 @@ pub(super) async fn stand_alone(log: &RaftLog, node: NodeId) -> io::Result<()> {
         BTreeMap::from([(node.0, EmptyNode {})]),
     );
     tracing::warn!(stream = %log.stream(), entry = %log_id,
-        "this node goes on as the only member of the group: what only others had is lost");
+        "this node is now the only member of the replica group; data that only the other members \
+         had is lost");
     log.set_behind(false).await?;
     let saved = log.clone().save_vote(&Vote::new(term, node.0)).await;
     saved.map_err(io::Error::other)?;

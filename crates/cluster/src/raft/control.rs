@@ -58,7 +58,7 @@ pub(crate) struct Saved {
 /// A record of the control stream that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlFault {
-    #[error("version {0} is not known")]
+    #[error("unknown format version {0}")]
     Version(u8),
     #[error("the record is empty")]
     Empty,

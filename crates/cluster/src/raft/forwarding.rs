@@ -191,7 +191,7 @@ impl<M: SnapshotMachine> Shared<M> {
         let overtaken: Vec<_> = held.drain(..end).collect();
         drop(held);
         if !overtaken.is_empty() {
-            tracing::warn!(stream = %self.stream, batches = overtaken.len(), "batches are given up: later ones were taken first");
+            tracing::warn!(stream = %self.stream, batches = overtaken.len(), "dropped pending batches to preserve order: the leader accepted later ones");
         }
         for Held { batch, .. } in overtaken {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
@@ -215,7 +215,7 @@ impl<M: SnapshotMachine> Shared<M> {
     pub(super) fn give_up(&self, which: impl Fn(&Forwarded<M::Context>) -> bool) {
         let lost = self.end_forwarded(.., which);
         if !lost.is_empty() {
-            tracing::warn!(stream = %self.stream, batches = lost.len(), "batches are given up: their leader does not answer");
+            tracing::warn!(stream = %self.stream, batches = lost.len(), "dropped pending batches: the leader did not respond");
         }
         for batch in lost {
             self.refuse(batch.into(), Abandoned::LeadershipLost);

@@ -260,7 +260,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         };
         self.shared.links.runtime().spawn(async move {
             if let Err(error) = raft.trigger().snapshot().await {
-                tracing::debug!(%error, "a group that ends keeps its log");
+                tracing::debug!(%error, "skipped log truncation: the replica group is stopping");
             }
         });
     }
@@ -301,7 +301,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         if let Some(raft) = self.shared.raft()
             && let Err(error) = raft.shutdown().await
         {
-            tracing::warn!(stream = %self.shared.stream, %error, "a group ended badly");
+            tracing::warn!(stream = %self.shared.stream, %error, "failed to stop a replica group cleanly");
         }
         self.shared.give_up_forwarded(None);
         let held: Vec<_> = self.shared.held.lock().drain(..).collect();
@@ -363,7 +363,7 @@ impl<M: SnapshotMachine> Shared<M> {
             Ok(()) => Ok(()),
             // The others were faster: their first entries are here already.
             Err(error) if self.log.last_index() > 0 => {
-                tracing::debug!(%error, "the group has begun elsewhere");
+                tracing::debug!(%error, "replica group was already initialized by another node");
                 Ok(())
             }
             Err(error) => match raft.is_initialized().await {
@@ -496,7 +496,7 @@ async fn propose_in_order(raft: Raft, mut steps: mpsc::UnboundedReceiver<Step>) 
         // A failure reaches the source through the command itself.
         match raft.client_write_ff(command).await {
             Ok(answer) => answers.push_back(answer),
-            Err(error) => tracing::debug!(%error, "a group that has ended takes no batch"),
+            Err(error) => tracing::debug!(%error, "dropped a batch: the replica group has stopped"),
         }
         while let Some(front) = answers.front_mut()
             && !matches!(front.try_recv(), Err(TryRecvError::Empty))
@@ -547,7 +547,7 @@ async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, raft: Raft) {
         && let Err(why) = raft.with_raft_state(|_| ()).await
     {
         let why = format!(
-            "the replica group of stream {} has ended: {why}",
+            "the replica group of stream {} has stopped: {why}",
             shared.stream
         );
         tracing::error!("{why}");

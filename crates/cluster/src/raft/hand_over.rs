@@ -168,7 +168,7 @@ impl<M: SnapshotMachine> Shared<M> {
                 return;
             }
             if let Err(error) = raft.trigger().elect().await {
-                tracing::warn!(stream = %self.stream, %error, "no election can be held");
+                tracing::warn!(stream = %self.stream, %error, "failed to start a leader election");
             }
         });
     }
@@ -204,7 +204,7 @@ impl<M: SnapshotMachine> Shared<M> {
             leader_commit: None,
         };
         if let Err(error) = raft.append_entries(entries_of_nobody).await {
-            tracing::warn!(stream = %self.stream, %error, "the leader is not let go");
+            tracing::warn!(stream = %self.stream, %error, "failed to release the previous leader's lease during a leadership transfer");
         }
     }
 }

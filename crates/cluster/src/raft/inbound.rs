@@ -56,7 +56,7 @@ impl<M: SnapshotMachine> Shared<M> {
             Ok(body) => {
                 self.links.send(to, Kind::Reply, self.stream, number, &body);
             }
-            Err(error) => tracing::error!(%error, "an answer to another node cannot be written"),
+            Err(error) => tracing::error!(%error, "failed to encode a reply to another node"),
         }
     }
 
@@ -120,7 +120,7 @@ impl<M: SnapshotMachine> Shared<M> {
             Err(error) => return garbled(from, &error),
         };
         if let Err(error) = kept {
-            tracing::error!(stream = %self.stream, %error, "the state of another member cannot be kept while it arrives");
+            tracing::error!(stream = %self.stream, %error, "failed to store an incoming snapshot");
         }
     }
 
@@ -145,7 +145,7 @@ impl<M: SnapshotMachine> Shared<M> {
             return None;
         }
         tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,
-            "the state of another member is installed");
+            "installing a snapshot from another member");
         let snapshot = Box::new(Chunks::Received(chunks));
         let answer = self
             .raft()?
@@ -248,5 +248,5 @@ impl<M: SnapshotMachine> Shared<M> {
 }
 
 pub(super) fn garbled(from: NodeId, error: &postcard::Error) {
-    tracing::error!(node = from.0, %error, "a frame from another node cannot be read");
+    tracing::error!(node = from.0, %error, "failed to decode a frame from another node");
 }

@@ -257,7 +257,7 @@ impl RaftLog {
         match control::write(&state.save(index.checked_sub(1))) {
             Ok(bytes) => out.extend_from_slice(&bytes),
             Err(error) => {
-                tracing::error!(stream = %self.0.stream, %error, "the state of a group cannot be written");
+                tracing::error!(stream = %self.0.stream, %error, "failed to encode the state of a replica group");
                 return None;
             }
         }
@@ -431,7 +431,9 @@ impl RaftLog {
             }
         }
         if !state.put(entry, None) {
-            return Err(io::Error::other(format!("entry {log_id} leaves a hole")));
+            return Err(io::Error::other(format!(
+                "entry {log_id} would leave a gap in the log"
+            )));
         }
         Ok(())
     }

@@ -34,7 +34,7 @@ impl<M: SnapshotMachine> Shared<M> {
         self.removal_waits.store(false, Ordering::Release);
         self.links.runtime().spawn(async move {
             if let Err(error) = this.replace_members(&raft, members).await {
-                tracing::warn!(stream = %this.stream, error, "the members stay as they are");
+                tracing::warn!(stream = %this.stream, error, "failed to change the members of a replica group");
             }
             this.changing_members.store(false, Ordering::Release);
         });
@@ -70,7 +70,7 @@ impl<M: SnapshotMachine> Shared<M> {
         for node in members.difference(&self.members()) {
             if !self.teach(raft, *node).await? {
                 change(ChangeMembers::RemoveNodes([*node].into())).await?;
-                return Err(format!("node {node} does not catch up"));
+                return Err(format!("node {node} did not catch up with the leader"));
             }
         }
         change(ChangeMembers::ReplaceAllVoters(members)).await

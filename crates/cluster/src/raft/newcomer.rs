@@ -230,7 +230,7 @@ impl<M: SnapshotMachine> Shared<M> {
             members.contains(&self.links.node()) && self.may_begin(others.is_empty(), after).await;
         if !may_begin && !self.closed.load(Ordering::Acquire) {
             return self
-                .fall_behind("the group does not begin with this node")
+                .fall_behind("this node is not an initial member of the replica group")
                 .await;
         }
         let mut told = false;
@@ -245,8 +245,10 @@ impl<M: SnapshotMachine> Shared<M> {
             let is_at_work = self.outside.leader(0).is_some()
                 || memories.any(|memory| memory.tells_of_life_of(here));
             if begun.is_none() && is_at_work {
-                self.fall_behind("this member begins with nothing, the others do not")
-                    .await;
+                self.fall_behind(
+                    "this member has an empty log, but the replica group already exists",
+                )
+                .await;
                 return;
             }
             for answer in &answers {
@@ -263,7 +265,7 @@ impl<M: SnapshotMachine> Shared<M> {
             let missing = self.newcomer.missing(&others);
             if missing.is_empty() {
                 if let Err(error) = self.begin(&raft, &members).await {
-                    tracing::warn!(stream = %self.stream, error, "the group does not begin");
+                    tracing::warn!(stream = %self.stream, error, "failed to initialize a replica group");
                 }
                 self.newcomer.set(Part::Full);
                 return;
@@ -271,7 +273,8 @@ impl<M: SnapshotMachine> Shared<M> {
             if !told && self.newcomer.since.elapsed() > TOLD_AFTER {
                 told = true;
                 tracing::warn!(stream = %self.stream, ?missing,
-                    "a group begins once all of its members are there for the first time");
+                    "waiting for all initial members to connect before starting a replica group \
+                     for the first time");
             }
             sleep(ASK_EVERY).await;
         }
@@ -307,9 +310,9 @@ impl<M: SnapshotMachine> Shared<M> {
 
     pub(super) async fn fall_behind(&self, why: &str) {
         self.newcomer.set(Part::Behind);
-        tracing::info!(stream = %self.stream, "{why}: it votes once it has caught up");
+        tracing::info!(stream = %self.stream, "{why}; it will not vote until it has caught up");
         if let Err(error) = self.log.set_behind(true).await {
-            tracing::error!(stream = %self.stream, %error, "it cannot be noted that this member is behind");
+            tracing::error!(stream = %self.stream, %error, "failed to record that this member is behind");
         }
     }
 
@@ -455,11 +458,11 @@ impl<M: SnapshotMachine> Shared<M> {
         }
         match self.log.set_behind(false).await {
             Ok(()) => {
-                tracing::info!(stream = %self.stream, "this member has caught up and takes part");
+                tracing::info!(stream = %self.stream, "this member has caught up and can vote");
                 self.newcomer.set(Part::Full);
             }
             Err(error) => {
-                tracing::error!(stream = %self.stream, %error, "it cannot be noted that this member has caught up");
+                tracing::error!(stream = %self.stream, %error, "failed to record that this member has caught up");
             }
         }
     }

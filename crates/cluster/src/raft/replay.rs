@@ -26,7 +26,7 @@ pub enum LogFault {
         why: String,
     },
     /// A batch lies in the stream although nobody led the group: a single node wrote it.
-    #[error("stream {stream} was written by a node without a cluster")]
+    #[error("stream {stream} was written by a standalone node")]
     NotReplicated {
         /// The group's stream.
         stream: StreamId,
@@ -172,7 +172,7 @@ impl ReplayedLog {
             return;
         }
         if !self.state.put(Entry { log_id, payload }, at) {
-            tracing::warn!(stream = %self.stream, entry = %log_id, "an entry behind a hole is left out");
+            tracing::warn!(stream = %self.stream, entry = %log_id, "skipped a log entry that follows a gap");
         }
     }
 }

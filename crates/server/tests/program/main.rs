@@ -97,8 +97,9 @@ fn a_taken_port_ends_the_start_and_leaves_the_folder_usable() {
     let (code, told) = refused(command(folder.path(), &["--set", &set]));
     assert_eq!(code, Some(69), "{told}");
     let words = format!(
-        "sluicemq: `listeners.amqp`: cannot listen on {address}: another program has the port; \
-         stop it, or choose another port with --set listeners.amqp=PORT (0: a free one)"
+        "sluicemq: `listeners.amqp`: cannot listen on {address}: the port is already in use; stop \
+         the program that uses it, or choose another port with --set listeners.amqp=PORT (0 picks \
+         a free port)"
     );
     assert_eq!(told.lines().last(), Some(words.as_str()), "{told}");
     Program::start(command(folder.path(), &[])).ready();
@@ -155,7 +156,7 @@ fn a_folder_in_use_is_told_with_what_to_do() {
     assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{told}");
     assert!(last.contains("in use"), "{told}");
     assert!(
-        last.contains("stop the other broker, or give this one its own folder"),
+        last.contains("stop the other broker, or give this one its own directory"),
         "{told}"
     );
 }
@@ -169,7 +170,7 @@ fn a_folder_that_cannot_be_made_is_told_with_what_to_do() {
     assert_eq!(code, Some(69), "{told}");
     let last = told.lines().last().unwrap_or_default();
     assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{told}");
-    assert!(last.contains("a file is in the way"), "{told}");
+    assert!(last.contains("one of its parents is a file"), "{told}");
 }
 
 #[test]
@@ -184,7 +185,7 @@ fn faulty_settings_end_the_start_with_every_fault() {
     assert_eq!(
         told,
         format!(
-            "sluicemq: the settings are not valid\n\
+            "sluicemq: invalid configuration\n\
              {config}:2:3: unknown key `limits.hartbeat`; did you mean `limits.heartbeat`?"
         )
     );
@@ -224,13 +225,13 @@ fn hup_reloads_the_log_level_and_survives_a_faulty_file() {
 
     std::fs::write(&config, "log: {levle: info}").expect("written");
     program.signal(Signal::HUP);
-    let line = program.line_with("the configuration is not reloaded");
+    let line = program.line_with("failed to reload the configuration; keeping the previous one");
     assert!(line.contains("did you mean `log.level`?"), "{line}");
 
     std::fs::write(&config, "log: {level: debug}\nquorum: {groups: 9}").expect("written");
     program.signal(Signal::HUP);
     program.line_with("configuration reloaded");
-    program.line_with("they take effect at the next start");
+    program.line_with("take effect only after a restart");
 
     program.signal(Signal::TERM);
     assert_eq!(program.end().0.code(), Some(0));

@@ -132,7 +132,7 @@ fn a_broken_policy_file_leaves_the_old_state_and_is_told_in_log_metrics_and_api(
         .find(|line| line.starts_with("event: policies."))
         .expect("an event");
     assert_eq!(event.trim(), "event: policies.refused");
-    let line = program.line_with("the policy files are not put into force");
+    let line = program.line_with("failed to apply the policy files; policies are unchanged");
     assert!(line.contains("policies.yaml:7:"), "{line}");
     assert!(line.contains("did you mean `max-length`?"), "{line}");
     assert_eq!(max_length(management), 5);
@@ -160,7 +160,7 @@ fn a_broken_policy_file_ends_the_start() {
     let set = format!("policies.path={}", file.display());
     let (code, told) = refused(command(&folder.path().join("data"), &["--set", &set]));
     assert_eq!(code, Some(78), "{told}");
-    assert!(told.contains("the policy files are not valid"), "{told}");
+    assert!(told.contains("invalid policy files"), "{told}");
     assert!(told.contains("policies.yaml:2:1: not valid YAML"), "{told}");
 }
 

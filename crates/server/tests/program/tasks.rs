@@ -60,7 +60,7 @@ fn explain_tells_meaning_default_value_and_variable() {
     for words in [
         "Heartbeat period that is proposed to clients",
         "default: 1m",
-        "here: 30s (option --set limits.heartbeat)",
+        "configured: 30s (option --set limits.heartbeat)",
         "environment: SLUICEMQ__LIMITS__HEARTBEAT",
     ] {
         assert!(told.contains(words), "{words}: {told}");
@@ -81,9 +81,12 @@ fn explain_tells_what_is_said_under_names_and_in_lists() {
     let said = [
         (
             "flow.clients",
-            "here: [{product: \"x\", platform: \"\", obeys_flow: true}] (",
+            "configured: [{product: \"x\", platform: \"\", obeys_flow: true}] (",
         ),
-        ("flow.users", "here: {batch: {channel_flow: \"never\"}} ("),
+        (
+            "flow.users",
+            "configured: {batch: {channel_flow: \"never\"}} (",
+        ),
         ("flow.vhosts", "default: {}"),
         (
             "flow.users.batch.channel_flow",
@@ -108,16 +111,16 @@ fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
     let (code, told, _) = output(&mut command(&folder.path().join("data"), &options));
     assert_eq!(code, Some(0), "{told}");
     assert!(
-        told.contains("rabbitmq.conf:1: heartbeat is limits.heartbeat"),
+        told.contains("rabbitmq.conf:1: heartbeat maps to limits.heartbeat"),
         "{told}"
     );
     assert!(
-        told.contains("rabbitmq.conf:2: shovel.x MEANS NOTHING HERE"),
+        told.contains("rabbitmq.conf:2: shovel.x is NOT SUPPORTED"),
         "{told}"
     );
     let options = ["--rabbitmq-conf", conf];
     let mut program = Program::start(command(&folder.path().join("data"), &options));
-    let line = program.line_with("means nothing here");
+    let line = program.line_with("ignoring unsupported rabbitmq.conf setting");
     assert!(line.contains("shovel.x"), "{line}");
     program.ready();
 }
@@ -134,7 +137,7 @@ fn variables_of_container_images_are_honoured_and_unknown_ones_named_once() {
     let mut program = Program::start(named);
     let line = program.line_with("starting");
     assert!(line.contains("rabbit@here"), "{line}");
-    let line = program.line_with("mean nothing here");
+    let line = program.line_with("ignoring unsupported environment variables");
     assert!(
         line.contains("RABBITMQ_LOGS, RABBITMQ_SERVER_START_ARGS"),
         "{line}"
@@ -157,7 +160,7 @@ fn a_user_that_the_environment_names_is_made_even_where_others_are() {
     let mut second = Program::start(named);
     let line = second.line_with("created the first user");
     assert!(line.contains("admin"), "{line}");
-    let line = second.line_with("the data folder");
+    let line = second.line_with("the data directory");
     assert!(line.contains("user=guest"), "{line}");
     second.ready();
 }

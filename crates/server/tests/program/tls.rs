@@ -366,7 +366,8 @@ fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
     let (mut program, [amqps, ..]) = start(folder.path(), &tls_options(&files));
     let other = authority.server("other", "other.test");
     fs::copy(&other[1], &files[1]).expect("copied");
-    let line = program.line_with("the certificates are not reloaded");
+    let line =
+        program.line_with("failed to reload the TLS certificates; keeping the previous ones");
     assert!(
         line.contains("is not the private key of the certificate"),
         "{line}"

@@ -164,14 +164,15 @@ vhosts:
     );
     let expected = [
         "policies.yaml:3:5: unknown key `vhosts./.policys`; did you mean `policies`?",
-        "policies.yaml:6:18: `vhosts./.policies[0].pattern`: not a regular expression",
+        "policies.yaml:6:18: `vhosts./.policies[0].pattern`: invalid regular expression",
         "policies.yaml:10:22: unknown key `vhosts./.policies[1].definition.max-lenght`; did you mean `max-length`?",
         "policies.yaml:13:34: `vhosts./.policies[2].definition.max-length`: found \"many\", expected a valid maximum length",
         "policies.yaml:16:19: `vhosts./.policies[3].apply_to`: found \"queue\", expected one of all,",
         "policies.yaml:18:9: `vhosts./.policies[4]`: a policy needs `definition`; add it",
-        "policies.yaml:20:15: `vhosts./.policies[5].name`: found 7, expected a text; write it in quotes",
+        "policies.yaml:20:15: `vhosts./.policies[5].name`: found 7, expected a string; put it in \
+         quotes",
         "policies.yaml:25:40: `vhosts./.policies[6].definition.max-length-bytes`: found \"10M\", expected a size",
-        "policies.yaml:29:22: `vhosts./.operator_policies[0].definition.dead-letter-exchange`: operator policies may not hold this key",
+        "policies.yaml:29:22: `vhosts./.operator_policies[0].definition.dead-letter-exchange`: this key is not allowed in operator policies",
     ];
     assert_eq!(faults.len(), expected.len(), "{faults:#?}");
     for (fault, expected) in faults.iter().zip(expected) {
@@ -187,7 +188,7 @@ fn a_name_that_is_written_twice_is_a_fault_even_across_files() {
     let error = load_policies(&folder.0.path().join("d")).expect_err("a fault");
     let told = error.to_string();
     assert!(
-        told.contains("b.yaml:4:15") && told.contains("written twice, first in"),
+        told.contains("b.yaml:4:15") && told.contains("defined twice, first in"),
         "{told}"
     );
 }

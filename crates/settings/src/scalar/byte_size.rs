@@ -79,14 +79,14 @@ fn unit_scale(unit: &str) -> Result<u64, Option<String>> {
         return Ok(1_000);
     }
     Err(match unit {
-        "K" | "k" => Some("write kB (1000) or KiB (1024)".to_owned()),
+        "K" | "k" => Some("use kB (1000) or KiB (1024)".to_owned()),
         "M" | "G" | "T" => Some(format!(
-            "write {unit}B (powers of 1000) or {unit}iB (of 1024)"
+            "use {unit}B (powers of 1000) or {unit}iB (powers of 1024)"
         )),
         _ => UNITS
             .iter()
             .find(|(name, _)| name.eq_ignore_ascii_case(unit))
-            .map(|(name, _)| format!("the unit is written {name}")),
+            .map(|(name, _)| format!("write the unit as {name}")),
     })
 }
 

@@ -38,7 +38,7 @@ impl FromStr for Cap {
         }
         let fault = || ScalarError::new(text, Self::EXPECTED);
         let number: i64 = text.parse().map_err(|_| match text {
-            "infinity" | "none" | "off" => fault().hint("write unlimited"),
+            "infinity" | "none" | "off" => fault().hint("use unlimited"),
             _ => fault(),
         })?;
         if number < 0 {

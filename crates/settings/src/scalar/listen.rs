@@ -24,8 +24,8 @@ pub enum Listen {
 pub type Port = u16;
 
 impl Listen {
-    pub(crate) const EXPECTED: &'static str = "a place to listen: a port such as 5672, an address \
-         with a port such as 127.0.0.1:5672 or [::1]:5672, or off";
+    pub(crate) const EXPECTED: &'static str = "a listen address: a port such as 5672, an address with a port such as 127.0.0.1:5672 or \
+         [::1]:5672, or off";
 }
 
 impl FromStr for Listen {
@@ -58,7 +58,7 @@ impl FromStr for Listen {
 
 fn port(text: &str) -> Result<Port, &'static str> {
     if text.len() > 1 && text.starts_with('0') {
-        return Err("a port does not start with 0");
+        return Err("remove the leading zero from the port");
     }
     text.parse()
         .map_err(|_| "a port is a whole number from 0 to 65535")
@@ -67,16 +67,18 @@ fn port(text: &str) -> Result<Port, &'static str> {
 fn address_hint(text: &str) -> Option<String> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         let with_port = SocketAddr::new(ip, 5672);
-        return Some(format!("the port is missing, as in {with_port}"));
+        return Some(format!("add a port, as in {with_port}"));
     }
     let (host, port_text) = text.rsplit_once(':')?;
     if port_text.is_empty() || !port_text.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
     if host == "*" {
-        return Some(format!("every interface is written {port_text} alone"));
+        return Some(format!(
+            "to listen on all interfaces, use only the port: {port_text}"
+        ));
     }
-    Some("host names are not looked up: write the interface's IP address".to_owned())
+    Some("host names are not resolved; use the interface's IP address".to_owned())
 }
 
 impl fmt::Display for Listen {

@@ -27,8 +27,8 @@ const UNITS: [(&str, u64); 5] = [
 const SPAN_MS_MAX: u64 = 3650 * 86_400_000;
 
 impl Span {
-    pub(crate) const EXPECTED: &'static str = "a time span of at most 3650d: a whole number of \
-         milliseconds, or whole numbers with units such as 500ms, 30m or 1h30m";
+    pub(crate) const EXPECTED: &'static str = "a duration of at most 3650d: a whole number of milliseconds, or whole numbers with units \
+         such as 500ms, 30m or 1h30m";
 
     /// A span of so many milliseconds.
     pub const fn ms(ms: u64) -> Self {
@@ -98,11 +98,11 @@ fn unit_hint(text: &str) -> Option<String> {
         "hour" | "hours" => "h",
         "day" | "days" => "d",
         "s" | "m" | "h" | "d" | "ms" if unit.chars().any(|c| c.is_ascii_uppercase()) => {
-            return Some("units are written in small letters".to_owned());
+            return Some("units must be lower case".to_owned());
         }
         _ => return None,
     };
-    Some(format!("the unit is written {right}"))
+    Some(format!("write the unit as {right}"))
 }
 
 impl fmt::Display for Span {

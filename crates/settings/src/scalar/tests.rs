@@ -83,9 +83,9 @@ fn sizes_that_could_mean_two_things_are_refused() {
         "64MiBps",
         "1_000",
     ]);
-    hints::<ByteSize>("64M", "write MB (powers of 1000) or MiB (of 1024)");
-    hints::<ByteSize>("64k", "write kB (1000) or KiB (1024)");
-    hints::<ByteSize>("64mib", "the unit is written MiB");
+    hints::<ByteSize>("64M", "use MB (powers of 1000) or MiB (powers of 1024)");
+    hints::<ByteSize>("64k", "use kB (1000) or KiB (1024)");
+    hints::<ByteSize>("64mib", "write the unit as MiB");
 }
 
 #[test]
@@ -135,9 +135,9 @@ fn spans_without_order_or_measure_are_refused() {
         "1hm",
         "off",
     ]);
-    hints::<Span>("30min", "the unit is written m");
-    hints::<Span>("5 seconds", "the unit is written s");
-    hints::<Span>("30M", "units are written in small letters");
+    hints::<Span>("30min", "write the unit as m");
+    hints::<Span>("5 seconds", "write the unit as s");
+    hints::<Span>("30M", "units must be lower case");
 }
 
 #[test]
@@ -187,13 +187,16 @@ fn listeners_without_a_clear_place_are_refused() {
     ]);
     hints::<Listen>("65536", "a port is a whole number from 0 to 65535");
     hints::<Listen>("", "a port is a whole number from 0 to 65535");
-    hints::<Listen>("05672", "a port does not start with 0");
-    hints::<Listen>("127.0.0.1", "the port is missing, as in 127.0.0.1:5672");
-    hints::<Listen>("::1", "the port is missing, as in [::1]:5672");
-    hints::<Listen>("*:5672", "every interface is written 5672 alone");
+    hints::<Listen>("05672", "remove the leading zero from the port");
+    hints::<Listen>("127.0.0.1", "add a port, as in 127.0.0.1:5672");
+    hints::<Listen>("::1", "add a port, as in [::1]:5672");
+    hints::<Listen>(
+        "*:5672",
+        "to listen on all interfaces, use only the port: 5672",
+    );
     hints::<Listen>(
         "example.org:5672",
-        "host names are not looked up: write the interface's IP address",
+        "host names are not resolved; use the interface's IP address",
     );
 }
 
@@ -217,8 +220,8 @@ fn watermarks_are_shares_or_sizes_with_units() {
         "60%",
         "2G",
     ]);
-    hints::<Watermark>("60%", "write the share 0.6");
-    hints::<Watermark>("2G", "write GB (powers of 1000) or GiB (of 1024)");
+    hints::<Watermark>("60%", "write it as the fraction 0.6");
+    hints::<Watermark>("2G", "use GB (powers of 1000) or GiB (powers of 1024)");
     assert_eq!(Watermark::Share(0.6).bytes_of(1000), 600);
     assert_eq!(Watermark::Size(ByteSize::bytes(7)).bytes_of(1000), 7);
 }
@@ -232,7 +235,7 @@ fn caps_may_be_unlimited() {
         ("unlimited", Cap::Unlimited),
     ]);
     refuses::<Cap>(&["", "1.5", "4294967296", "many"]);
-    hints::<Cap>("infinity", "write unlimited");
+    hints::<Cap>("infinity", "use unlimited");
 }
 
 #[test]
@@ -252,7 +255,7 @@ fn an_error_reads_as_a_sentence() {
     assert_eq!(
         error.to_string(),
         "\"64M\" is not a size: a whole number of bytes, or a number with a unit such as 64MiB or \
-         100MB: write MB (powers of 1000) or MiB (of 1024)"
+         100MB: use MB (powers of 1000) or MiB (powers of 1024)"
     );
 }
 

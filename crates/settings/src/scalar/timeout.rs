@@ -18,7 +18,7 @@ pub enum Timeout {
 
 impl Timeout {
     pub(crate) const EXPECTED: &'static str =
-        "a time span such as 30s, 30m or 1h30m (a number alone counts milliseconds), or off";
+        "a duration such as 30s, 30m or 1h30m (a plain number means milliseconds), or off";
 
     /// The span in milliseconds, if there is one.
     pub const fn as_ms(self) -> Option<u64> {

@@ -20,7 +20,7 @@ pub enum Watermark {
 
 impl Watermark {
     pub(crate) const EXPECTED: &'static str =
-        "a share of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
+        "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
 
     /// The level in bytes on a machine that lets the process use `total_bytes`.
     pub fn bytes_of(self, total_bytes: u64) -> u64 {
@@ -46,7 +46,7 @@ impl FromStr for Watermark {
                 });
         }
         if let Some(percent) = text.strip_suffix('%').and_then(|p| p.parse::<f64>().ok()) {
-            return Err(fault().hint(format!("write the share {}", percent / 100.0)));
+            return Err(fault().hint(format!("write it as the fraction {}", percent / 100.0)));
         }
         match text.parse::<f64>() {
             Ok(share) if (0.0..=1.0).contains(&share) => Ok(Self::Share(share)),

@@ -7,13 +7,14 @@ fn check(text: &str, expected: &str) {
     assert_eq!(complaint(text), expected);
 }
 
-const PLACE: &str = "a place to listen: a port such as 5672, an address with a port such as \
-                     127.0.0.1:5672 or [::1]:5672, or off";
+const PLACE: &str = "a listen address: a port such as 5672, an address with a port such as 127.0.0.1:5672 or \
+     [::1]:5672, or off";
 const TIMEOUT: &str =
-    "a time span such as 30s, 30m or 1h30m (a number alone counts milliseconds), or off";
+    "a duration such as 30s, 30m or 1h30m (a plain number means milliseconds), or off";
 const SIZE: &str =
     "a size: a whole number of bytes, or a number with a unit such as 64MiB or 100MB";
-const SHARE: &str = "a share of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
+const SHARE: &str =
+    "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
 const SECTIONS: &str = "node, listeners, management, tls, auth, definitions, policies, storage, memory, disk, \
                         flow, limits, quorum, cluster, log, shutdown";
 
@@ -46,15 +47,15 @@ fn a_key_in_the_wrong_section_is_found_in_the_right_one() {
 fn a_key_like_no_other_gets_the_list_of_its_section() {
     check(
         "log: {zebra: 1}",
-        "broker.yaml:1:7: unknown key `log.zebra`; the keys here are log.level, log.format",
+        "broker.yaml:1:7: unknown key `log.zebra`; valid keys are log.level, log.format",
     );
     check(
         "0: 1",
-        &format!("broker.yaml:1:1: unknown key `0`; the keys here are {SECTIONS}"),
+        &format!("broker.yaml:1:1: unknown key `0`; valid keys are {SECTIONS}"),
     );
     check(
         "log:\n  <<: {level: info}\n",
-        "broker.yaml:2:3: unknown key `log.<<`; the keys here are log.level, log.format",
+        "broker.yaml:2:3: unknown key `log.<<`; valid keys are log.level, log.format",
     );
 }
 
@@ -107,8 +108,8 @@ fn text_that_is_no_yaml_names_line_and_column() {
 fn a_tab_is_called_a_tab() {
     check(
         "log:\n\tlevel: info\n",
-        "broker.yaml:2:1: not valid YAML: found character that cannot start any token; \
-         a tab stands in the indentation; YAML wants spaces",
+        "broker.yaml:2:1: not valid YAML: found character that cannot start any token; indent \
+         with spaces, not tabs",
     );
 }
 
@@ -117,7 +118,7 @@ fn several_documents_are_refused() {
     check(
         "log: {level: info}\n---\nlog: {level: info}\n",
         "broker.yaml: not valid YAML: deserializing from YAML containing more than one document \
-         is not supported; keep one document, without `---` in the middle of the file",
+         is not supported; remove the `---` separator from the middle of the file",
     );
 }
 
@@ -144,11 +145,11 @@ fn a_value_where_a_section_belongs_lists_the_keys() {
     let whole = format!("set its keys instead: {SECTIONS}");
     check(
         "- a\n",
-        &format!("broker.yaml:1:1: the whole is a section, but found [\"a\"]; {whole}"),
+        &format!("broker.yaml:1:1: the top level is a section, but found [\"a\"]; {whole}"),
     );
     check(
         "word",
-        &format!("broker.yaml:1:1: the whole is a section, but found \"word\"; {whole}"),
+        &format!("broker.yaml:1:1: the top level is a section, but found \"word\"; {whole}"),
     );
 }
 
@@ -169,15 +170,15 @@ fn numbers_that_yaml_reads_otherwise_are_explained() {
     let cases = [
         (
             "02047",
-            format!("found \"02047\", {expected}; a number does not start with 0"),
+            format!("found \"02047\", {expected}; remove the leading zero"),
         ),
         (
             "'2047'",
-            format!("found \"2047\", {expected}; write it without quotes"),
+            format!("found \"2047\", {expected}; remove the quotes"),
         ),
         (
             "2_047",
-            format!("found \"2_047\", {expected}; write the digits alone"),
+            format!("found \"2_047\", {expected}; remove the digit separators"),
         ),
         ("70000", format!("found 70000, {expected}")),
         ("-1", format!("found -1, {expected}")),
@@ -199,7 +200,7 @@ fn a_key_without_a_value_is_explained() {
     check(
         "limits:\n  channel_max:\n",
         "broker.yaml:2:15: `limits.channel_max`: found no value, expected a whole number from 0 \
-         to 65535; write a value, or leave the key out for its default",
+         to 65535; set a value, or remove the key to use its default",
     );
 }
 
@@ -207,17 +208,18 @@ fn a_key_without_a_value_is_explained() {
 fn truth_values_and_numbers_are_never_taken_for_texts() {
     check(
         "node:\n  product: true\n",
-        "broker.yaml:2:12: `node.product`: found true, expected a text; \
-         write it in quotes: \"true\"",
+        "broker.yaml:2:12: `node.product`: found true, expected a string; put it in quotes: \
+         \"true\"",
     );
     check(
         "node:\n  product: 4.3\n",
-        "broker.yaml:2:12: `node.product`: found 4.3, expected a text; write it in quotes: \"4.3\"",
+        "broker.yaml:2:12: `node.product`: found 4.3, expected a string; put it in quotes: \
+         \"4.3\"",
     );
     check(
         "auth:\n  loopback_users: [guest, 7]\n",
-        "broker.yaml:2:27: `auth.loopback_users[1]`: found 7, expected a text; \
-         write it in quotes: \"7\"",
+        "broker.yaml:2:27: `auth.loopback_users[1]`: found 7, expected a string; put it in \
+         quotes: \"7\"",
     );
 }
 
@@ -249,9 +251,7 @@ fn switching_off_with_another_word_is_explained() {
     );
     check(
         "limits:\n  heartbeat: no\n",
-        &format!(
-            "broker.yaml:2:14: `limits.heartbeat`: found \"no\", expected {TIMEOUT}; write off"
-        ),
+        &format!("broker.yaml:2:14: `limits.heartbeat`: found \"no\", expected {TIMEOUT}; use off"),
     );
 }
 
@@ -275,14 +275,14 @@ fn scalars_tell_what_they_read() {
         "quorum:\n  consumer_timeout: 30min\n",
         &format!(
             "broker.yaml:2:21: `quorum.consumer_timeout`: found \"30min\", expected {TIMEOUT}; \
-             the unit is written m"
+             write the unit as m"
         ),
     );
     check(
         "storage:\n  segment_size: 16M\n",
         &format!(
-            "broker.yaml:2:17: `storage.segment_size`: found \"16M\", expected {SIZE}; \
-             write MB (powers of 1000) or MiB (of 1024)"
+            "broker.yaml:2:17: `storage.segment_size`: found \"16M\", expected {SIZE}; use MB \
+             (powers of 1000) or MiB (powers of 1024)"
         ),
     );
     check(
@@ -295,11 +295,12 @@ fn scalars_tell_what_they_read() {
 fn tags_are_refused() {
     check(
         "log: !secret {level: info}\n",
-        "broker.yaml:1:6: `log` has the tag !secret, which means nothing here; take it away",
+        "broker.yaml:1:6: `log` has the tag !secret, but YAML tags are not supported; remove it",
     );
     check(
         "log:\n  level: !env LEVEL\n",
-        "broker.yaml:2:10: `log.level` has the tag !env, which means nothing here; take it away",
+        "broker.yaml:2:10: `log.level` has the tag !env, but YAML tags are not supported; remove \
+         it",
     );
 }
 
@@ -307,8 +308,8 @@ fn tags_are_refused() {
 fn a_faulty_password_is_not_shown() {
     check(
         "auth:\n  default_password: 12345\n",
-        "broker.yaml:2:21: `auth.default_password`: found (hidden), expected a text; \
-         write it in quotes: \"(hidden)\"",
+        "broker.yaml:2:21: `auth.default_password`: found (hidden), expected a string; put it in \
+         quotes",
     );
 }
 
@@ -360,8 +361,8 @@ fn a_variable_that_is_no_text_is_refused() {
             variables,
             ..Sources::default()
         }),
-        "environment variable SLUICEMQ__NODE__NAME: `node.name`: found octets that are no UTF-8, \
-         expected a text"
+        "environment variable SLUICEMQ__NODE__NAME: `node.name`: found bytes that are not valid \
+         UTF-8, expected a string"
     );
 }
 
@@ -385,7 +386,8 @@ fn a_file_that_is_no_text_is_told_so() {
     let error = load(&folder.sources()).expect_err("no text");
     assert_eq!(
         without_folder(&folder, &error),
-        "broker.yaml: it begins as UTF-16 and does not go on as such; save the file as UTF-8"
+        "broker.yaml: the file has a UTF-16 byte order mark but is not valid UTF-16; save the \
+         file as UTF-8"
     );
 }
 
@@ -395,7 +397,8 @@ fn a_huge_file_is_not_read() {
     let error = load(&folder.sources()).expect_err("too large");
     assert_eq!(
         without_folder(&folder, &error),
-        "broker.yaml: is larger than 1048576 bytes; is this a configuration file?"
+        "broker.yaml: the file is larger than the limit of 1048576 bytes; check that it is a \
+         configuration file"
     );
 }
 
@@ -404,7 +407,7 @@ fn values_that_the_broker_cannot_run_with_are_refused_where_they_were_set() {
     check(
         "limits:\n  heartbeat: 60\n",
         "broker.yaml:2:14: `limits.heartbeat` is 60ms; it must be whole seconds, at most 65535s; \
-         a number alone counts milliseconds, so write 60s for a minute",
+         a plain number means milliseconds, so write 60s for a minute",
     );
     check(
         "limits:\n  frame_max: 4096\n",
@@ -417,18 +420,18 @@ fn values_that_the_broker_cannot_run_with_are_refused_where_they_were_set() {
     );
     check(
         "auth:\n  mechanisms: [PLAIN, SCRAM]\n",
-        "broker.yaml:2:15: `auth.mechanisms` is [\"PLAIN\", \"SCRAM\"]; \
-         choose among ANONYMOUS, AMQPLAIN, PLAIN, EXTERNAL",
+        "broker.yaml:2:15: `auth.mechanisms` is [\"PLAIN\", \"SCRAM\"]; valid mechanisms are \
+         ANONYMOUS, AMQPLAIN, PLAIN, EXTERNAL",
     );
     check(
         "log:\n  level: loud\n",
-        "broker.yaml:2:10: `log.level` is loud; write one of off, error, warn, info, debug, trace, \
-         and exceptions after commas as in info,storage=debug",
+        "broker.yaml:2:10: `log.level` is loud; use one of off, error, warn, info, debug, trace, \
+         optionally followed by levels for components, as in info,storage=debug",
     );
     check(
         "listeners:\n  amqps: 5671\ntls: {certificate: c.pem}\n",
-        "built-in default: `tls.private_key` is no value; a TLS listener is on; name a PEM file, \
-         or set listeners.amqps and listeners.management_tls off",
+        "built-in default: `tls.private_key` is not set; a TLS listener is enabled, so set it to \
+         a PEM file, or set listeners.amqps and listeners.management_tls to off",
     );
 }
 
@@ -493,8 +496,8 @@ fn an_unknown_key_of_an_entry_names_the_nearest_one_beside_it() {
     );
     check(
         "flow:\n  vhosts: {a.b: {zebra: 1}}\n",
-        "broker.yaml:2:18: unknown key `flow.vhosts.a.b.zebra`; \
-         the keys here are flow.vhosts.a.b.channel_flow",
+        "broker.yaml:2:18: unknown key `flow.vhosts.a.b.zebra`; valid keys are \
+         flow.vhosts.a.b.channel_flow",
     );
     check(
         "flow:\n  vhosts: {/: {blocked_notice: never}}\n",
@@ -514,10 +517,10 @@ fn values_of_entries_are_judged_like_all_others() {
     );
     check(
         "flow:\n  clients:\n    - {product: x, obeys_flow: yes}\n    - {product: 7}\n",
-        "broker.yaml:3:32: `flow.clients[0].obeys_flow`: found \"yes\", \
-         expected true or false; only true and false are truth values\n\
-         broker.yaml:4:17: `flow.clients[1].product`: found 7, expected a text; \
-         write it in quotes: \"7\"",
+        "broker.yaml:3:32: `flow.clients[0].obeys_flow`: found \"yes\", expected true or false; \
+         yes, no, on and off are not accepted\n\
+         broker.yaml:4:17: `flow.clients[1].product`: found 7, expected a string; put it in \
+         quotes: \"7\"",
     );
     check(
         "flow:\n  users: {a: never}\n  clients: [lapin]\n",
@@ -533,16 +536,16 @@ fn values_of_entries_are_judged_like_all_others() {
 fn entries_that_say_nothing_are_refused() {
     check(
         "flow:\n  clients:\n    - {product: x}\n    - {platform: Java, obeys_flow: true}\n",
-        "broker.yaml:3:7: `flow.clients[0]` is {product: \"x\", platform: \"\"}; \
-         say obeys_flow or stops_acks_when_blocked of it\n\
-         broker.yaml:4:7: `flow.clients[1]` is {product: \"\", platform: \"Java\", \
-         obeys_flow: true}; name the client's product, as it announces it",
+        "broker.yaml:3:7: `flow.clients[0]` is {product: \"x\", platform: \"\"}; set obeys_flow, \
+         stops_acks_when_blocked or both\n\
+         broker.yaml:4:7: `flow.clients[1]` is {product: \"\", platform: \"Java\", obeys_flow: \
+         true}; set product to the product name that the client announces",
     );
 }
 
 #[test]
 fn lists_and_names_are_asked_for_where_they_belong() {
-    let names = "expected names with keys of their own, as in {name: {key: value}}";
+    let names = "expected a map of names to settings, as in {name: {key: value}}";
     check(
         "flow:\n  users: [batch]\n",
         &format!("broker.yaml:2:10: `flow.users`: found [\"batch\"], {names}"),
@@ -554,6 +557,6 @@ fn lists_and_names_are_asked_for_where_they_belong() {
     );
     check(
         "flow:\n  users: {7: {channel_flow: never}}\n",
-        "broker.yaml:2:11: `flow.users.7`: found 7, expected a text; write it in quotes: \"7\"",
+        "broker.yaml:2:11: `flow.users.7`: found 7, expected a string; put it in quotes: \"7\"",
     );
 }

@@ -84,7 +84,7 @@ fn check_file_header(file: &dyn DiskFile, path: &Path) -> Result<u16> {
     let damaged = StorageError::Corrupt {
         path: path.to_path_buf(),
         offset: 0,
-        what: "the header of the checkpoint file",
+        what: "invalid checkpoint file header",
     };
     if !summed.starts_with(&MAGIC) || crc.get_u32_le() != crc32c::crc32c(summed) {
         return Err(damaged);
@@ -241,7 +241,7 @@ pub(super) struct SetReader<'a> {
 impl<'a> SetReader<'a> {
     pub(super) fn open(file: &'a dyn DiskFile, path: &'a Path) -> Result<Self> {
         let format = check_file_header(file, path)?;
-        let len = file.len().during("measure", path)?;
+        let len = file.len().during("stat", path)?;
         Ok(Self {
             file,
             path,
@@ -264,7 +264,7 @@ impl<'a> SetReader<'a> {
         let mut set = Vec::new();
         while let Some((header, body)) = self.frame(offset)? {
             if !parse_entries(&body, offset + FRAME_HEADER_BYTES as u64, &mut set) {
-                return Err(self.damage(offset, "the entries of a checkpoint frame"));
+                return Err(self.damage(offset, "invalid entries in a checkpoint frame"));
             }
             offset += (FRAME_HEADER_BYTES + body.len()) as u64;
             offset = offset.next_multiple_of(ALIGNMENT);
@@ -274,7 +274,7 @@ impl<'a> SetReader<'a> {
             }
         }
         if self.vouched(offset)? {
-            return Err(self.damage(offset, "a checkpoint frame"));
+            return Err(self.damage(offset, "invalid checkpoint frame"));
         }
         Ok(end)
     }

@@ -29,7 +29,7 @@ pub(crate) fn walk(
             if next.is_none() {
                 return Ok(());
             }
-            walk.damaged(0, next, "the header of a journal file");
+            walk.damaged(0, next, "invalid journal file header");
         }
     }
     let mut at = record::FILE_HEADER_BYTES;
@@ -44,7 +44,7 @@ pub(crate) fn walk(
         }
         let next = next_record(walk.bytes, at + record::ALIGNMENT, id);
         if next.is_some() || !is_newest {
-            walk.damaged(at, next, "a record");
+            walk.damaged(at, next, "invalid record");
         }
         let Some(next) = next else { break };
         at = next;

@@ -366,7 +366,7 @@ impl Pool {
             return Ok(false);
         };
         // With another name it is in the journal still, or somebody keeps a copy of the directory.
-        if file.names().during("measure", segment)? > 1 {
+        if file.names().during("stat", segment)? > 1 {
             return Ok(false);
         }
         let path = free_path(&self.dir, id);
@@ -374,8 +374,8 @@ impl Pool {
         // If its old name came back, it would have to be a whole segment still.
         let dir = segment.parent().unwrap_or(&self.dir);
         self.disk.sync_dir(dir).during("sync", dir)?;
-        let bytes = file.len().during("measure", &path)?.min(self.file_bytes);
-        file.set_len(bytes).during("cut", &path)?;
+        let bytes = file.len().during("stat", &path)?.min(self.file_bytes);
+        file.set_len(bytes).during("truncate", &path)?;
         self.keep_or_remove(&mut self.files.lock(), FreeFile { id, bytes })?;
         Ok(true)
     }
@@ -451,7 +451,7 @@ impl Files {
 pub(crate) fn let_go(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<FreeFile>> {
     let path = used_path(dir, id);
     let file = disk.open(&path).during("open", &path)?;
-    if file.names().during("measure", &path)? > 1 {
+    if file.names().during("stat", &path)? > 1 {
         disk.remove(&path).during("remove", &path)?;
         // The segment is cut when it dies: this name must not come back then.
         disk.sync_dir(dir).during("sync", dir)?;
@@ -459,7 +459,7 @@ pub(crate) fn let_go(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<F
     }
     disk.rename(&path, &free_path(dir, id))
         .during("rename", &path)?;
-    let bytes = file.len().during("measure", &path)?;
+    let bytes = file.len().during("stat", &path)?;
     Ok(Some(FreeFile { id, bytes }))
 }
 

@@ -57,7 +57,7 @@ impl<'a> Scanner<'a> {
         id: FileId,
         age: Age,
     ) -> Result<Self> {
-        let len = file.len().during("measure", path)?;
+        let len = file.len().during("stat", path)?;
         let window = Window {
             file,
             len,
@@ -94,7 +94,7 @@ impl<'a> Scanner<'a> {
                 break;
             }
             let Some(payload) = self.payload(scan.end, &header)? else {
-                self.forbid_damage(scan.end, "a record whose checksum does not match")?;
+                self.forbid_damage(scan.end, "record checksum mismatch")?;
                 break;
             };
             let last = scan.last.entry(header.stream).or_default();
@@ -145,7 +145,7 @@ impl<'a> Scanner<'a> {
             }),
             // A recycled file whose header was not made durable carries the one of its last life.
             FileHeader::Valid { .. } | FileHeader::Bad => {
-                self.forbid_damage(0, "the header of a journal file")?;
+                self.forbid_damage(0, "invalid journal file header")?;
                 Ok(None)
             }
         }
@@ -160,7 +160,7 @@ impl<'a> Scanner<'a> {
         let bytes = self.read(offset, record::RECORD_HEADER_BYTES)?;
         let header = bytes.and_then(|bytes| record::decode_record_header(bytes, id));
         if header.is_none() {
-            self.forbid_damage(offset, "the header of a record")?;
+            self.forbid_damage(offset, "invalid record header")?;
         }
         Ok(header)
     }

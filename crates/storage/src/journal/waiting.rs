@@ -184,7 +184,7 @@ impl<T> Waiting<T> {
         // Tags may own anything: they are dropped without the lock.
         drop(lost);
         self.wake.notify_one();
-        tracing::error!(why = %why.why, "storage failed and takes no more work");
+        tracing::error!(why = %why.why, "storage failed and accepts no more writes");
         self.sink.poisoned(&why);
     }
 

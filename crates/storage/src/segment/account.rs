@@ -102,7 +102,7 @@ impl Account {
             .filter(|census| census.live_items > 0)
         else {
             // Settled while it was moved, in a store that is dropped: everything is released already.
-            tracing::debug!(segment, "an item was released that was not live");
+            tracing::debug!(segment, "released an item that was not live");
             return false;
         };
         let before = census.live_frame_bytes();

@@ -66,7 +66,7 @@ impl SegmentStore {
         }
         writer.load_nothing(key.1);
         let file = self.files.get(key).during("open", path)?;
-        let bytes = file.len().during("measure", path)?;
+        let bytes = file.len().during("stat", path)?;
         self.files.note(key, &*file, bytes)?;
         let found = Survey {
             items: entries.len() as u64,
@@ -88,7 +88,7 @@ impl SegmentStore {
         entries: &[Entry],
     ) -> Result<bool> {
         let file = self.files.disk().open(path).during("open", path)?;
-        if file.names().during("measure", path)? > 1 {
+        if file.names().during("stat", path)? > 1 {
             return Ok(false);
         }
         let end = sealed.end_with_mark();
@@ -97,7 +97,7 @@ impl SegmentStore {
             landmarks: sealed.landmarks.clone(),
         };
         let footer = format::encode_adoption(key, entries, &records, end);
-        file.set_len(end).during("cut", path)?;
+        file.set_len(end).during("truncate", path)?;
         write_all_at(&*file, &mut [IoSlice::new(&footer)], end).during("write", path)?;
         file.sync().during("sync", path).map(|()| true)
     }
@@ -107,7 +107,7 @@ impl SegmentStore {
     fn name(&self, key: Key, path: &Path) -> Result<bool> {
         match self.files.disk().link(path, &self.files.path(key)) {
             Err(error) if is_refused(&error) => {
-                tracing::info!(%error, "full journal files are copied: they cannot have a second name");
+                tracing::info!(%error, "file system does not support hard links; copying journal files instead");
                 self.links_refused.store(true, Ordering::Relaxed);
                 return Ok(false);
             }
@@ -152,7 +152,7 @@ impl SegmentStore {
         if let Some(records) = self.files.records(segment.key) {
             return Ok(records);
         }
-        let missing = || segment.damage(0, "an adopted journal file");
+        let missing = || segment.damage(0, "invalid segment (a former journal file)");
         let records = Arc::new(segment.records()?.ok_or_else(missing)?);
         self.files.keep_records(segment.key, &records);
         Ok(records)

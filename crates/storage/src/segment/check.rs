@@ -37,7 +37,7 @@ pub(crate) fn walk(
         FileHeader::Valid { .. } | FileHeader::Bad => {
             let next = next_item(walk.bytes, format::FILE_HEADER_BYTES, end);
             if next.is_some() || !is_open {
-                walk.damaged(0, next, "the header of a segment");
+                walk.damaged(0, next, "invalid segment header");
             }
         }
     }
@@ -50,7 +50,7 @@ pub(crate) fn walk(
         }
         let next = next_item(walk.bytes, at + format::ALIGNMENT, end);
         if next.is_some() || !is_open {
-            walk.damaged(at, next.or(Some(end)), "an item of a segment");
+            walk.damaged(at, next.or(Some(end)), "invalid segment item");
         }
         let Some(next) = next else { break };
         at = next;
@@ -129,7 +129,7 @@ impl Adopted {
                 let damage = found.damage_around(item.start);
                 damaged_until = damage.end.min(self.header);
                 let until = Some(damaged_until as u64);
-                walk.damaged(damage.start as u64, until, "a record");
+                walk.damaged(damage.start as u64, until, "invalid record");
             }
         }
         if !has_whole_footer(bytes) {

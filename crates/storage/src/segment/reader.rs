@@ -14,7 +14,7 @@ use crate::journal::record;
 
 /// Bytes read in one call while items are walked, unless one is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
-pub(super) const ADOPTED_FOOTER: &str = "the footer of an adopted journal file";
+pub(super) const ADOPTED_FOOTER: &str = "invalid footer of a segment (a former journal file)";
 
 /// An open file of a segment, and its name for errors.
 #[derive(Debug)]
@@ -148,7 +148,7 @@ impl SegmentFile {
             } if (store, segment) == self.key => Ok(true),
             FileHeader::Newer { format } => Err(self.newer(format)),
             FileHeader::Valid { .. } | FileHeader::Bad => {
-                self.forbid_damage(0, "the header of a segment")?;
+                self.forbid_damage(0, "invalid segment header")?;
                 Ok(false)
             }
         }
@@ -180,7 +180,7 @@ impl SegmentFile {
             }
             wanted = frame;
         }
-        self.forbid_damage(start, "an item of a segment")?;
+        self.forbid_damage(start, "invalid segment item")?;
         Ok((entries, start))
     }
 
@@ -229,7 +229,7 @@ impl SegmentFile {
     }
 
     fn len(&self) -> Result<u64> {
-        self.file.len().during("measure", &self.path)
+        self.file.len().during("stat", &self.path)
     }
 
     fn newer(&self, format: u16) -> StorageError {

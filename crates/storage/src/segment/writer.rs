@@ -197,7 +197,7 @@ impl Writer {
             return Err(StorageError::Corrupt {
                 path,
                 offset,
-                what: "a segment just written",
+                what: "a newly written segment failed verification",
             });
         };
         write_footer(&segment, &contents.entries, contents.end)?;
@@ -257,7 +257,10 @@ pub(super) fn write_footer(segment: &SegmentFile, entries: &[Entry], end: u64) -
     segment.file.sync().during("sync", &segment.path)?;
     let footer = format::encode_footer(entries, end);
     // The trailer is found at the very end, so nothing may lie behind it.
-    segment.file.set_len(end).during("cut", &segment.path)?;
+    segment
+        .file
+        .set_len(end)
+        .during("truncate", &segment.path)?;
     let mut parts = [IoSlice::new(&footer)];
     write_all_at(&*segment.file, &mut parts, end).during("write", &segment.path)
 }

@@ -115,7 +115,7 @@ fn without_the_saved_states_everything_else_is_shown_and_they_are_missed() {
     let (checked, items, records) = checked(&disk);
     assert_eq!((items.len(), records.len()), (20, 3));
     assert!(!checked.has_states());
-    assert_eq!(checked.damage[0].what, "the file, which is missing");
+    assert_eq!(checked.damage[0].what, "the file is missing");
 }
 
 #[test]
