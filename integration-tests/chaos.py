@@ -267,7 +267,7 @@ def main():
         for process in filter(None, (node.process for node in nodes)):
             process.kill()
             process.wait()
-    if any("a task broke off" in log.read_text() for log in folder.glob("*.log")):
+    if any("task panicked" in log.read_text() for log in folder.glob("*.log")):
         raise SystemExit("a node has panicked")
     shutil.rmtree(folder)
     print("all members are equal")

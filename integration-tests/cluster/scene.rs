@@ -137,7 +137,7 @@ impl Scene {
         }
         trio.expect_equal_members((0..LINES).map(line));
         let words = trio.last_words();
-        assert!(!words.contains("a task broke off"), "{words}");
+        assert!(!words.contains("task panicked"), "{words}");
         let confirmed = events
             .iter()
             .filter(|event| event.what == crate::history::What::Confirmed);

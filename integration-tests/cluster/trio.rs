@@ -111,7 +111,7 @@ impl Trio {
             format!("listeners.cluster={}", trio.address(1)),
         ]);
         first.expect_unready_start(None, &[], "run `sluicemq convert-to-cluster`");
-        for words in ["is now node 1", "belongs to a cluster already"] {
+        for words in ["is now node 1", "already belongs to a cluster"] {
             assert!(first.run_task("convert-to-cluster").contains(words));
         }
         first.restart();

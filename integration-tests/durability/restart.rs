@@ -365,7 +365,7 @@ fn a_second_broker_on_the_same_data_is_refused() {
             "expected a refusal; came {refusal:?}"
         );
         let said = String::from_utf8_lossy(&refusal.stderr);
-        let has_panicked = said.contains("panicked") || said.contains("broke off");
+        let has_panicked = said.contains("panicked");
         assert!(!has_panicked, "{said}");
         channel.put_all("mine", ["still served"]);
     });

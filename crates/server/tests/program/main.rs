@@ -140,7 +140,7 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
     for (listener, path) in [(metrics, "/healthz/ready"), (api, "/api/overview")] {
         support::until(
             || support::http(listener, "GET", path, ""),
-            |(status, body)| *status == 503 && body.contains("has no link to node 2"),
+            |(status, body)| *status == 503 && body.contains("is not connected to node 2"),
         );
     }
 }

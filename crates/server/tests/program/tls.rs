@@ -369,7 +369,7 @@ fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
     let line =
         program.line_with("failed to reload the TLS certificates; keeping the previous ones");
     assert!(
-        line.contains("is not the private key of the certificate"),
+        line.contains("the private key does not match the certificate"),
         "{line}"
     );
     let client = Client::any(&authority);
@@ -387,7 +387,7 @@ fn files_that_do_not_go_together_end_the_start_with_the_files_name() {
     let (code, told) = refused(command(folder.path(), &options));
     assert_eq!(code, Some(78), "{told}");
     assert!(
-        told.contains("other.key: is not the private key of the certificate"),
+        told.contains("other.key: the private key does not match the certificate"),
         "{told}"
     );
 }
