@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 pub struct User {
     /// Name.
     pub name: String,
-    /// Base64 of salt and hash; empty for no password.
+    /// Base64 of the salt and hash; empty if the user has no password.
     pub password_hash: String,
-    /// RabbitMQ's name of the hash.
+    /// The hashing algorithm, under RabbitMQ's name for it.
     pub hashing_algorithm: String,
-    /// What the user may do over HTTP.
+    /// Tags, which determine the user's access to the HTTP API.
     pub tags: Vec<String>,
-    /// `max-connections`, `max-channels` and others of our own.
+    /// Limits by name: `max-connections`, `max-channels` and SluiceMQ's own.
     pub limits: BTreeMap<String, i64>,
 }
 
-/// Who asks.
+/// The authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WhoAmI {
@@ -28,38 +28,38 @@ pub struct WhoAmI {
     pub name: String,
     /// Tags.
     pub tags: Vec<String>,
-    /// Whether the broker itself keeps the user.
+    /// Whether the user is in the broker's internal user database.
     pub is_internal_user: bool,
 }
 
-/// What a user may do in a vhost.
+/// A user's permissions in a virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Permission {
-    /// Whose.
+    /// User name.
     pub user: String,
-    /// Where.
+    /// Virtual host.
     pub vhost: String,
-    /// Pattern of names.
+    /// Regular expression for the resources that the user may configure.
     pub configure: String,
-    /// Pattern of names.
+    /// Regular expression for the resources that the user may write to.
     pub write: String,
-    /// Pattern of names.
+    /// Regular expression for the resources that the user may read from.
     pub read: String,
 }
 
-/// What a user may do with the keys of an exchange.
+/// A user's topic permissions on an exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicPermission {
-    /// Whose.
+    /// User name.
     pub user: String,
-    /// Where.
+    /// Virtual host.
     pub vhost: String,
-    /// Of which exchange.
+    /// Exchange name.
     pub exchange: String,
-    /// Pattern of keys.
+    /// Regular expression for the routing keys that the user may publish with.
     pub write: String,
-    /// Pattern of keys.
+    /// Regular expression for the routing keys that the user may bind with.
     pub read: String,
 }

@@ -15,18 +15,18 @@ pub const REASON_HEADER: &str = "x-reason";
 pub struct Connection {
     /// `peer:port -> local:port`.
     pub name: String,
-    /// The client's own name for it.
+    /// Client-provided connection name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_provided_name: Option<String>,
-    /// Where it is served.
+    /// Node name.
     pub node: String,
-    /// The address that was reached.
+    /// Server address that the client connected to.
     pub host: String,
-    /// Its port.
+    /// Server port.
     pub port: u16,
     /// The client's address.
     pub peer_host: String,
-    /// Its port.
+    /// The client's port.
     pub peer_port: u16,
     /// `AMQP 0-9-1`.
     pub protocol: String,
@@ -35,89 +35,89 @@ pub struct Connection {
     pub kind: String,
     /// `running`, `flow`, `blocked`.
     pub state: String,
-    /// Vhost.
+    /// Virtual host.
     pub vhost: String,
     /// User.
     pub user: String,
-    /// The same.
+    /// Same as `user`.
     pub user_who_performed_action: String,
     /// SASL mechanism.
     pub auth_mechanism: String,
-    /// Milliseconds since the epoch.
+    /// When the connection was opened, in milliseconds since the epoch.
     pub connected_at: u64,
-    /// Heartbeat in seconds.
+    /// Heartbeat timeout in seconds.
     pub timeout: u16,
     /// Negotiated frame size in bytes.
     pub frame_max: u32,
-    /// Negotiated number of channels.
+    /// Negotiated maximum number of channels.
     pub channel_max: u16,
     /// Open channels.
     pub channels: usize,
-    /// The client's own description.
+    /// Properties that the client sent when it connected.
     pub client_properties: Value,
-    /// Whether it is encrypted; the details follow.
+    /// Whether the connection uses TLS.
     pub ssl: bool,
     /// TLS version.
     pub ssl_protocol: Option<String>,
-    /// Cipher.
+    /// TLS cipher.
     pub ssl_cipher: Option<String>,
-    /// Hash.
+    /// TLS hash function.
     pub ssl_hash: Option<String>,
-    /// Key exchange.
+    /// TLS key exchange algorithm.
     pub ssl_key_exchange: Option<String>,
-    /// Of the client's certificate.
+    /// Subject of the client certificate.
     pub peer_cert_subject: Option<String>,
-    /// Of the client's certificate.
+    /// Issuer of the client certificate.
     pub peer_cert_issuer: Option<String>,
-    /// Of the client's certificate.
+    /// Validity period of the client certificate.
     pub peer_cert_validity: Option<String>,
-    /// Of the client's certificate.
+    /// Serial number of the client certificate.
     pub peer_cert_serial_number: Option<String>,
-    /// Octets read.
+    /// Bytes received.
     pub recv_oct: u64,
-    /// Its rate.
+    /// Rate of change of `recv_oct`.
     pub recv_oct_details: Rate,
-    /// Reads.
+    /// Number of socket reads.
     pub recv_cnt: u64,
-    /// Octets written.
+    /// Bytes sent.
     pub send_oct: u64,
-    /// Its rate.
+    /// Rate of change of `send_oct`.
     pub send_oct_details: Rate,
-    /// Writes.
+    /// Number of socket writes.
     pub send_cnt: u64,
-    /// Octets that wait to be written.
+    /// Bytes waiting to be sent.
     pub send_pend: u64,
-    /// Bytes of bodies that were announced and are being received.
+    /// Declared size in bytes of the message bodies that are being received.
     #[serde(default)]
     pub ingest_bytes: u64,
-    /// Bytes of messages that wait with its channels, in memory.
+    /// Bytes in memory of the messages waiting on its blocked channels.
     #[serde(default)]
     pub parked_bytes: u64,
 }
 
-/// A connection in the list of one user's.
+/// An entry in the list of a user's connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UserConnection {
-    /// As in [`Connection`].
+    /// Connection name.
     pub name: String,
-    /// Vhost.
+    /// Virtual host.
     pub vhost: String,
     /// User.
     pub user: String,
-    /// Where it is served.
+    /// Node name.
     pub node: String,
 }
 
-/// A connection that something belongs to.
+/// A reference to a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConnectionDetails {
-    /// As in [`Connection`].
+    /// Connection name.
     pub name: String,
     /// The client's address.
     pub peer_host: String,
-    /// Its port.
+    /// The client's port.
     pub peer_port: u16,
 }
 
@@ -125,58 +125,58 @@ pub struct ConnectionDetails {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Channel {
-    /// The connection's name and the number in brackets.
+    /// The connection name, followed by the channel number in parentheses.
     pub name: String,
-    /// Number on its connection.
+    /// Channel number.
     pub number: u16,
-    /// Where it is served.
+    /// Node name.
     pub node: String,
-    /// Vhost.
+    /// Virtual host.
     pub vhost: String,
     /// User.
     pub user: String,
-    /// The same.
+    /// Same as `user`.
     pub user_who_performed_action: String,
     /// `running` or `flow`.
     pub state: String,
     /// Its connection.
     pub connection_details: ConnectionDetails,
-    /// Prefetch of consumers to come.
+    /// Prefetch count for new consumers.
     pub prefetch_count: u16,
-    /// Consumers.
+    /// Number of consumers.
     pub consumer_count: usize,
-    /// Whether it confirms.
+    /// Whether publisher confirms are enabled.
     pub confirm: bool,
     /// Whether it is transactional.
     pub transactional: bool,
-    /// Deliveries that wait for an ack.
+    /// Messages delivered but not yet acknowledged.
     pub messages_unacknowledged: u64,
-    /// Publishes that wait for a confirm.
+    /// Messages published but not yet confirmed.
     pub messages_unconfirmed: u64,
-    /// Publishes that wait for a commit.
+    /// Messages published in a transaction that is not yet committed.
     pub messages_uncommitted: u64,
-    /// Acks that wait for a commit.
+    /// Acknowledgements in a transaction that is not yet committed.
     pub acks_uncommitted: u64,
-    /// Publishes that wait for a replica group.
+    /// Published messages waiting for a Raft group.
     pub pending_raft_commands: u64,
-    /// Kept for tools that read it: nothing of the kind is cached.
+    /// Present for compatibility; no segments are cached.
     pub cached_segments: u64,
-    /// Last use, ISO 8601, while nothing happens.
+    /// When the channel was last used, ISO 8601; present only while it is idle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<String>,
-    /// What happened to messages, once something has.
+    /// Message counters and rates; absent until there is activity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
-    /// What it waits for, while something holds it.
+    /// Why the channel is blocked; present only while it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<ChannelHold>,
-    /// Its consumers, in the single form.
+    /// Its consumers; only when a single channel is requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_details: Option<Vec<Consumer>>,
-    /// Deliveries by queue, in the single form.
+    /// Deliveries by queue; only when a single channel is requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deliveries: Option<Vec<Value>>,
-    /// Publishes by exchange, in the single form.
+    /// Publishes by exchange; only when a single channel is requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publishes: Option<Vec<Value>>,
 }
@@ -185,21 +185,21 @@ pub struct Channel {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Consumer {
-    /// Its tag.
+    /// Consumer tag.
     pub consumer_tag: String,
-    /// As it was started.
+    /// Consumer arguments.
     pub arguments: Value,
-    /// Whether it acknowledges.
+    /// Whether it uses manual acknowledgements.
     pub ack_required: bool,
-    /// Whether it wanted to be alone.
+    /// Whether it is an exclusive consumer.
     pub exclusive: bool,
-    /// Whether it is served.
+    /// Whether it is active, and so can receive deliveries.
     pub active: bool,
     /// `up`, `single_active`, `waiting`, `timeout`.
     pub activity_status: String,
-    /// Most unsettled deliveries; 0 is no limit.
+    /// Maximum number of unacknowledged deliveries; 0 means no limit.
     pub prefetch_count: u16,
-    /// Longest time for an ack in milliseconds; 0 for none.
+    /// Acknowledgement timeout in milliseconds; 0 means none.
     pub consumer_timeout: u64,
     /// Its queue.
     pub queue: QueueRef,
@@ -207,17 +207,17 @@ pub struct Consumer {
     pub channel_details: ChannelDetails,
 }
 
-/// A queue that something belongs to.
+/// A reference to a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueRef {
     /// Name.
     pub name: String,
-    /// Vhost.
+    /// Virtual host.
     pub vhost: String,
 }
 
-/// A channel that something belongs to.
+/// A reference to a channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChannelDetails {
@@ -225,13 +225,13 @@ pub struct ChannelDetails {
     pub connection_name: String,
     /// The channel's name.
     pub name: String,
-    /// Where it is served.
+    /// Node name.
     pub node: String,
-    /// Its number.
+    /// Channel number.
     pub number: u16,
     /// The client's address.
     pub peer_host: String,
-    /// Its port.
+    /// The client's port.
     pub peer_port: u16,
     /// User.
     pub user: String,

@@ -7,11 +7,11 @@ use serde_json::{Map, Value};
 
 use crate::rate::{MessageStats, Rate};
 
-/// The first page of every dashboard.
+/// An overview of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Overview {
-    /// The level of RabbitMQ's API that is spoken.
+    /// The RabbitMQ management API version that the broker is compatible with.
     pub management_version: String,
     /// `basic`.
     pub rates_mode: String,
@@ -19,64 +19,64 @@ pub struct Overview {
     pub sample_retention_policies: SampleRetentionPolicies,
     /// Exchange types that can be declared.
     pub exchange_types: Vec<ExchangeType>,
-    /// The program.
+    /// Product name.
     pub product_name: String,
-    /// Its version.
+    /// Product version.
     pub product_version: String,
-    /// The level of RabbitMQ that is spoken.
+    /// The RabbitMQ version that the broker is compatible with.
     pub rabbitmq_version: String,
-    /// The cluster.
+    /// Cluster name.
     pub cluster_name: String,
-    /// An operator's tags.
+    /// Cluster tags set by the operator.
     pub cluster_tags: Value,
-    /// An operator's tags.
+    /// Node tags set by the operator.
     pub node_tags: Map<String, Value>,
-    /// Kept for tools that read it: the runtime's version.
+    /// Present for compatibility: the runtime version.
     pub erlang_version: String,
-    /// The same at length.
+    /// Long form of `erlang_version`.
     pub erlang_full_version: String,
     /// The cryptographic library.
     pub crypto_lib_version: String,
-    /// Whether statistics are off.
+    /// Whether statistics are disabled.
     pub disable_stats: bool,
-    /// The type of queues that do not name one.
+    /// The type of queues that are declared without one.
     pub default_queue_type: String,
-    /// Whether operator policies can be changed here.
+    /// Whether operator policies can be changed through the HTTP API.
     pub is_op_policy_updating_enabled: bool,
-    /// Whether queue totals are on while statistics are off.
+    /// Whether queue totals are reported while statistics are disabled.
     pub enable_queue_totals: bool,
-    /// Whether an import wants a file name that ends in `.json`.
+    /// Whether a definitions import requires a file name that ends in `.json`.
     pub require_definition_json_extension: bool,
-    /// What happened to messages.
+    /// Message counters and rates.
     pub message_stats: MessageStats,
-    /// What came and went.
+    /// Connection, channel and queue churn.
     pub churn_rates: ChurnRates,
-    /// Messages of all queues; empty while there are no queues.
+    /// Message totals over all queues; empty if there are no queues.
     pub queue_totals: QueueTotals,
-    /// How many there are of each kind.
+    /// Object counts by type.
     pub object_totals: ObjectTotals,
-    /// Kept for tools that read it: events are not queued.
+    /// Present for compatibility; events are not queued.
     pub statistics_db_event_queue: u64,
-    /// The node that answers; for monitoring users, as the two that follow.
+    /// The responding node. Only monitoring users see `node`, `listeners` and `contexts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// What is listened on.
+    /// Open listeners.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listeners: Option<Vec<Listener>>,
-    /// Where the HTTP listeners are.
+    /// HTTP listeners.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contexts: Option<Vec<Context>>,
 }
 
-/// Seconds that samples of each kind are kept.
+/// Retention periods of samples, in seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SampleRetentionPolicies {
-    /// Of the cluster and of vhosts.
+    /// For the cluster and virtual hosts.
     pub global: Vec<u64>,
-    /// Of queues, exchanges, connections and channels.
+    /// For queues, exchanges, connections and channels.
     pub basic: Vec<u64>,
-    /// Of pairs of them.
+    /// For pairs of objects, such as a channel and a queue.
     pub detailed: Vec<u64>,
 }
 
@@ -86,7 +86,7 @@ pub struct SampleRetentionPolicies {
 pub struct ExchangeType {
     /// Name.
     pub name: String,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
     /// Whether it can be declared.
     pub enabled: bool,
@@ -94,7 +94,7 @@ pub struct ExchangeType {
 
 macro_rules! churn {
     ($($(#[$doc:meta])* $counter:ident $details:ident,)*) => {
-        /// What came and went since the node started.
+        /// Connection, channel and queue churn since the node started.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(default)]
@@ -102,7 +102,7 @@ macro_rules! churn {
             $(
                 $(#[$doc])*
                 pub $counter: u64,
-                /// Its rate.
+                /// Rate of change of the counter.
                 pub $details: Rate,
             )*
         }
@@ -120,13 +120,13 @@ churn! {
     channel_closed channel_closed_details,
     /// Queue declarations.
     queue_declared queue_declared_details,
-    /// Queues that did not exist before.
+    /// Queues created.
     queue_created queue_created_details,
     /// Queues deleted.
     queue_deleted queue_deleted_details,
 }
 
-/// Messages of all queues.
+/// Message totals over all queues.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -134,24 +134,24 @@ pub struct QueueTotals {
     /// All messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages: Option<u64>,
-    /// Its rate.
+    /// Rate of change of `messages`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_details: Option<Rate>,
-    /// Those ready.
+    /// Messages ready for delivery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_ready: Option<u64>,
-    /// Its rate.
+    /// Rate of change of `messages_ready`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_ready_details: Option<Rate>,
-    /// Those handed out.
+    /// Messages delivered but not yet acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_unacknowledged: Option<u64>,
-    /// Its rate.
+    /// Rate of change of `messages_unacknowledged`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_unacknowledged_details: Option<Rate>,
 }
 
-/// How many there are.
+/// Object counts by type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ObjectTotals {
@@ -171,7 +171,7 @@ pub struct ObjectTotals {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Listener {
-    /// Where.
+    /// Node name.
     pub node: String,
     /// `amqp`, `amqp/ssl`, `clustering`, `http`, `https`, `http/prometheus`.
     pub protocol: String,
@@ -179,9 +179,9 @@ pub struct Listener {
     pub ip_address: String,
     /// Port.
     pub port: u16,
-    /// Options of the socket.
+    /// Socket options.
     pub socket_opts: Value,
-    /// Whether it is encrypted.
+    /// Whether the listener uses TLS.
     pub tls: bool,
 }
 
@@ -189,16 +189,16 @@ pub struct Listener {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Context {
-    /// Where; absent within a node.
+    /// Node name; absent when listed as part of a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
-    /// Where it begins.
+    /// Path prefix.
     pub path: String,
     /// Address.
     pub ip: String,
-    /// Port, as text.
+    /// Port, as a string.
     pub port: String,
 }
 
@@ -210,19 +210,19 @@ pub struct ClusterName {
     pub name: String,
 }
 
-/// A part of the program.
+/// A component of the broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Application {
     /// Name.
     pub name: String,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
     /// Version.
     pub version: String,
 }
 
-/// A node. Of one that is down only name, type, `running` and `being_drained` are known.
+/// A node. For one that is down, only `name`, `type`, `running` and `being_drained` are known.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Node {
@@ -231,15 +231,15 @@ pub struct Node {
     /// `disc`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Whether it runs.
+    /// Whether the node is running.
     pub running: bool,
-    /// Whether it is about to stop.
+    /// Whether the node is in maintenance mode.
     pub being_drained: bool,
-    /// Process id, as text.
+    /// Process ID, as a string.
     pub os_pid: String,
-    /// Milliseconds.
+    /// Uptime in milliseconds.
     pub uptime: u64,
-    /// Tasks that wait for a processor.
+    /// Tasks waiting for a processor.
     pub run_queue: u64,
     /// Processors.
     pub processors: usize,
@@ -247,43 +247,43 @@ pub struct Node {
     pub rates_mode: String,
     /// Bytes of memory in use.
     pub mem_used: u64,
-    /// Its rate.
+    /// Rate of change of `mem_used`.
     pub mem_used_details: Rate,
-    /// Bytes at which publishers are blocked.
+    /// Memory high watermark in bytes, at which publishers are blocked.
     pub mem_limit: u64,
-    /// Whether they are.
+    /// Whether the memory alarm is in effect.
     pub mem_alarm: bool,
     /// `rss`.
     pub mem_calculation_strategy: String,
-    /// Bytes free in the data directory.
+    /// Free disk space for the data directory, in bytes.
     pub disk_free: u64,
-    /// Its rate.
+    /// Rate of change of `disk_free`.
     pub disk_free_details: Rate,
-    /// Bytes at which publishers are blocked.
+    /// Free disk space limit in bytes, below which publishers are blocked.
     pub disk_free_limit: u64,
-    /// Whether they are.
+    /// Whether the disk alarm is in effect.
     pub disk_free_alarm: bool,
     /// Open file descriptors.
     pub fd_used: u64,
-    /// Its rate.
+    /// Rate of change of `fd_used`.
     pub fd_used_details: Rate,
-    /// Most file descriptors.
+    /// File descriptor limit.
     pub fd_total: u64,
-    /// Kept for tools that read it.
+    /// Present for compatibility.
     pub sockets_used: u64,
-    /// Its rate.
+    /// Rate of change of `sockets_used`.
     pub sockets_used_details: Rate,
-    /// Kept for tools that read it.
+    /// Present for compatibility.
     pub sockets_total: u64,
     /// Threads.
     pub proc_used: u64,
-    /// Its rate.
+    /// Rate of change of `proc_used`.
     pub proc_used_details: Rate,
-    /// Most threads.
+    /// Thread limit.
     pub proc_total: u64,
     /// Nodes that cannot be reached.
     pub partitions: Vec<String>,
-    /// Seconds after which a silent node counts as down.
+    /// Seconds after which an unresponsive node is considered down.
     pub net_ticktime: u64,
     /// The data directory.
     pub db_dir: String,
@@ -291,82 +291,82 @@ pub struct Node {
     pub config_files: Vec<String>,
     /// Log files; the log goes to standard error.
     pub log_files: Vec<String>,
-    /// Parts that RabbitMQ has as plugins and this broker has built in.
+    /// RabbitMQ plugins whose features are built into this broker.
     pub enabled_plugins: Vec<String>,
     /// Exchange types.
     pub exchange_types: Vec<ExchangeType>,
     /// SASL mechanisms.
     pub auth_mechanisms: Vec<ExchangeType>,
-    /// Parts of the program.
+    /// Components of the broker.
     pub applications: Vec<Application>,
     /// HTTP listeners.
     pub contexts: Vec<Context>,
     /// Links to other nodes.
     pub cluster_links: Vec<Value>,
-    /// Kept for tools that read it.
+    /// Present for compatibility.
     pub metrics_gc_queue_length: BTreeMap<String, u64>,
-    /// Kept for tools that read it.
+    /// Present for compatibility.
     pub ra_open_file_metrics: BTreeMap<String, u64>,
-    /// The level of RabbitMQ that is spoken.
+    /// The RabbitMQ version that the broker is compatible with.
     pub rabbitmq_version: String,
-    /// Kept for tools that read it: the runtime's version.
+    /// Present for compatibility: the runtime version.
     pub erlang_version: String,
-    /// The same at length.
+    /// Long form of `erlang_version`.
     pub erlang_full_version: String,
     /// The cryptographic library.
     pub crypto_lib_version: String,
-    /// What came and went.
+    /// Connection, channel and queue churn.
     #[serde(flatten)]
     pub churn: ChurnRates,
-    /// Counters of the runtime and of files, each with its `…_details`.
+    /// Runtime and file I/O counters, each with its `…_details`.
     #[serde(flatten)]
     pub counters: BTreeMap<String, Value>,
 }
 
-/// Where a node's memory goes.
+/// A node's memory use.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Memory {
-    /// The parts.
+    /// Memory use by category.
     pub memory: MemoryBreakdown,
 }
 
-/// Bytes by part, under RabbitMQ's names. Parts that this broker does not have are 0.
+/// Bytes by category, under RabbitMQ's names. Categories that do not apply to this broker are 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct MemoryBreakdown {
-    /// Parts.
+    /// Bytes by category.
     #[serde(flatten)]
     pub parts: BTreeMap<String, u64>,
     /// `rss`.
     pub strategy: String,
-    /// All in all.
+    /// Total memory use.
     pub total: MemoryTotals,
 }
 
-/// All memory by three ways of counting.
+/// Total memory use in bytes, calculated in three ways.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemoryTotals {
-    /// As the system counts.
+    /// Resident set size, as reported by the operating system.
     pub rss: u64,
-    /// Asked from the system.
+    /// Allocated from the operating system.
     pub allocated: u64,
     /// Used by the runtime.
     pub erlang: u64,
 }
 
-/// Logins by protocol.
+/// Authentication attempts for one protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AuthAttempts {
     /// `http` or `amqp091`.
     pub protocol: String,
-    /// All.
+    /// All attempts.
     pub auth_attempts: u64,
-    /// Refused.
+    /// Failed attempts.
     pub auth_attempts_failed: u64,
-    /// Let in.
+    /// Successful attempts.
     pub auth_attempts_succeeded: u64,
 }

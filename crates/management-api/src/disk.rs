@@ -2,69 +2,71 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The disk of the data folder. All sizes in bytes.
+/// Disk usage of the data directory. All sizes are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Disk {
-    /// The journal's files, those kept for recycling too.
+    /// Journal files, including those kept for reuse.
     pub journal_bytes: u64,
     /// Segments that survive a restart.
     pub segment_bytes: u64,
-    /// Messages that were paged out and do not survive.
+    /// Paged-out messages that do not survive a restart.
     pub paged_bytes: u64,
-    /// Saved states.
+    /// Checkpoints.
     pub checkpoint_bytes: u64,
-    /// Free on the file system.
+    /// Free space on the file system.
     pub free_bytes: u64,
-    /// Below this, and 64 MiB that are kept for acks, publishers are held.
+    /// Publishers are blocked when free space falls below this limit plus 64 MiB reserved for
+    /// acknowledgements.
     pub free_limit_bytes: u64,
-    /// Whether they are held.
+    /// Whether publishers are blocked.
     pub publishers_held: bool,
-    /// How it goes on as it did in the last minutes; absent in the first seconds.
+    /// Forecast based on the last few minutes; absent in the first seconds after a start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<DiskForecast>,
-    /// Each queue that has anything on the disk.
+    /// Queues that have data on disk.
     pub queues: Vec<QueueDisk>,
 }
 
-/// How the use of the disk goes on if it goes on as it did.
+/// A forecast of disk usage at the current growth rate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskForecast {
-    /// Bytes that are added in a second on the average; negative when it shrinks.
+    /// Average growth in bytes per second; negative when usage shrinks.
     pub growth_bytes_per_s: i64,
-    /// Seconds until publishers are held; absent when it does not come to that.
+    /// Seconds until publishers are blocked; absent if that is not expected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_in_s: Option<u64>,
-    /// Over how many seconds it was watched.
+    /// Length of the observation period in seconds.
     pub watched_s: u64,
 }
 
-/// A queue's part of the disk. All sizes in bytes.
+/// A queue's disk usage. All sizes are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueDisk {
     /// The queue's vhost.
     pub vhost: String,
-    /// The queue; the exchange, for messages that a delayed exchange holds.
+    /// The queue, or the exchange for messages waiting in a delayed exchange.
     pub queue: String,
-    /// Whether its segments were looked into since the start; if not, only the journal counts.
+    /// Whether its segments have been loaded since the node started; if not, only the journal is
+    /// counted.
     pub recovered: bool,
     /// Segment files.
     pub segments: u64,
     /// Live messages in segments.
     pub live_bytes: u64,
-    /// Messages that are gone and whose segments are still there.
+    /// Removed messages that still take up space in segments.
     pub dead_bytes: u64,
-    /// Live messages whose only place on disk is the journal.
+    /// Live messages that are stored only in the journal.
     pub journal_bytes: u64,
-    /// Messages that were paged out and do not survive.
+    /// Paged-out messages that do not survive a restart.
     pub paged_bytes: u64,
-    /// Segments and the message that keeps each, those with the most dead bytes first; at most 64.
+    /// Up to 64 segments, each with the message that prevents its deletion; most dead bytes first.
     pub pinned_by: Vec<DiskPin>,
 }
 
-/// A segment, and the oldest message that lives in it.
+/// A segment and its oldest live message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskPin {
@@ -72,24 +74,24 @@ pub struct DiskPin {
     pub segment: u32,
     /// Live messages in it.
     pub live_messages: u64,
-    /// Their bytes.
+    /// Bytes of live messages.
     pub live_bytes: u64,
-    /// Bytes in it of messages that are gone.
+    /// Bytes of removed messages.
     pub dead_bytes: u64,
-    /// Number of its oldest live message in the queue.
+    /// Sequence number in the queue of its oldest live message.
     pub entry: u64,
-    /// About when that was published, ISO 8601; absent when nothing remembers.
+    /// Approximately when that message was published, ISO 8601; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub published: Option<String>,
-    /// Where it is: `ready`, `unacked`, `delayed`, `dead-lettering`.
+    /// State of that message: `ready`, `unacked`, `delayed`, `dead-lettering`.
     pub state: String,
-    /// The channel that holds it.
+    /// The channel that it was delivered on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub channel: Option<String>,
-    /// The consumer that holds it; absent when it was got.
+    /// The consumer that it was delivered to; absent for `basic.get`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_tag: Option<String>,
-    /// Since when it is held, ISO 8601.
+    /// When it was delivered, ISO 8601.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_since: Option<String>,
 }

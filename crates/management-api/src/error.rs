@@ -7,8 +7,8 @@ use serde_json::Value;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ErrorBody {
-    /// A word for the kind: `bad_request`, `not_found`, …
+    /// The error type: `bad_request`, `not_found`, …
     pub error: String,
-    /// Usually a text; an array where RabbitMQ writes a pair.
+    /// Usually a string; an array where RabbitMQ returns a pair.
     pub reason: Value,
 }

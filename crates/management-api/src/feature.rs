@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Something that nodes of different releases must agree on.
+/// A feature flag: a feature that nodes of different versions must agree on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct FeatureFlag {
     /// Name.
     pub name: String,
-    /// For people.
+    /// Human-readable description.
     pub desc: String,
-    /// Where to read on.
+    /// Documentation URL.
     pub doc_url: String,
     /// `enabled`, `disabled`, `state_changing`, `unavailable`.
     pub state: String,
@@ -20,13 +20,13 @@ pub struct FeatureFlag {
     pub require_level: String,
     /// `supported`.
     pub experiment_level: String,
-    /// Names of hooks.
+    /// Callback names.
     pub callbacks: Vec<String>,
-    /// The part of the broker that has it.
+    /// The broker component that provides it.
     pub provided_by: String,
 }
 
-/// Something that will go.
+/// A deprecated feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeprecatedFeature {
@@ -34,12 +34,12 @@ pub struct DeprecatedFeature {
     pub name: String,
     /// `permitted` or `denied`.
     pub state: String,
-    /// For people.
+    /// Human-readable description.
     pub desc: String,
     /// `permitted_by_default`, `denied_by_default`, `disconnected`, `removed`.
     pub deprecation_phase: String,
-    /// Where to read on.
+    /// Documentation URL.
     pub doc_url: String,
-    /// The part of the broker that has it.
+    /// The broker component that provides it.
     pub provided_by: String,
 }

@@ -3,93 +3,94 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A queue's standing towards its capacity and its memory. There for queues that have a limit of
-/// either, or hold somebody.
+/// A queue's flow control state. Present for queues that have a capacity or a memory limit, or that
+/// block a publisher.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueFlow {
-    /// Whether it holds its publishers since it is above its capacity.
+    /// Whether the queue is over its capacity and blocks its publishers.
     pub overfull: bool,
-    /// For how long, while it is.
+    /// Milliseconds since it exceeded its capacity; present only while it is over capacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overfull_ms: Option<u64>,
-    /// How often it became overfull.
+    /// Number of times it exceeded its capacity.
     pub overfull_total: u64,
-    /// How long it was overfull, all in all.
+    /// Total milliseconds spent over capacity.
     pub overfull_ms_total: u64,
-    /// Bytes above which it is overfull; absent without such a limit.
+    /// Capacity in bytes; absent if not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity_bytes: Option<u64>,
-    /// Bytes at or below which it is not any more.
+    /// Size in bytes at or below which publishers are unblocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow_resume_capacity_bytes: Option<u64>,
-    /// Messages above which it is overfull.
+    /// Capacity in messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity_messages: Option<u64>,
-    /// Messages at or below which it is not any more.
+    /// Number of messages at or below which publishers are unblocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow_resume_messages: Option<u64>,
-    /// Bytes in memory at which it holds its publishers; absent without such a limit.
+    /// Memory use in bytes at which publishers are blocked; absent if not set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_limit_bytes: Option<u64>,
-    /// Bytes in memory above which its messages leave for the disk.
+    /// Memory use in bytes above which messages are paged out to disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_high_water_bytes: Option<u64>,
-    /// Whether it holds its publishers for the memory that it takes.
+    /// Whether the queue blocks its publishers because of its memory use.
     pub over_memory_share: bool,
-    /// Bytes of its messages in memory, with their places in the queue.
+    /// Bytes of its messages in memory, including their index entries.
     pub resident_bytes: u64,
     /// Messages that are on disk only.
     pub paged_messages: u64,
-    /// Messages that wait for it with their publishers.
+    /// Messages from blocked publishers that are waiting to enter the queue.
     pub parked_messages: u64,
-    /// Their bytes.
+    /// Bytes of those waiting messages.
     pub parked_bytes: u64,
-    /// Whom it holds, the longest first, at most a hundred.
+    /// Up to 100 channels that the queue blocks, longest blocked first.
     pub held_channels: Vec<HeldChannel>,
-    /// How many it holds.
+    /// Total number of channels that the queue blocks.
     pub held_channels_total: usize,
 }
 
-/// A channel that a queue holds.
+/// A channel that a queue blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HeldChannel {
     /// The channel.
     pub name: String,
-    /// The user whose channel it is.
+    /// The channel's user.
     pub user: String,
-    /// Its messages that wait for the queue.
+    /// Its messages that are waiting to enter the queue.
     pub parked_messages: u64,
-    /// Their bytes.
+    /// Bytes of those waiting messages.
     pub parked_bytes: u64,
-    /// How it is held.
+    /// Details of the block.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<ChannelHold>,
 }
 
-/// What a held channel waits for.
+/// Why and how a channel is blocked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ChannelHold {
-    /// `held`, `pressed` (more waits than memory is for), `rejecting` (new messages are refused).
+    /// `held` (blocked), `pressed` (waiting messages exceed `flow.park_memory`) or `rejecting` (new
+    /// messages are rejected).
     pub stage: String,
-    /// For how long.
+    /// How long the channel has been blocked, in milliseconds.
     pub held_ms: u64,
-    /// What holds it, the first one first.
+    /// What blocks the channel, earliest first.
     pub held_by: Vec<HeldBy>,
-    /// Messages that wait.
+    /// Number of waiting messages.
     pub parked_messages: u64,
-    /// Their bytes in memory.
+    /// Bytes of waiting messages in memory.
     pub parked_bytes: u64,
-    /// Their bytes on disk.
+    /// Bytes of waiting messages on disk.
     pub spilled_bytes: u64,
-    /// The levers in use: `channel.flow`, `confirms-withheld`, `connection.blocked`,
-    /// `socket-not-read`.
+    /// The flow control mechanisms in use: `channel.flow`, `confirms-withheld`,
+    /// `connection.blocked`, `socket-not-read`.
     pub levers: Vec<String>,
 }
 
-/// One thing that holds a channel.
+/// One cause of a channel being blocked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HeldBy {
@@ -97,34 +98,34 @@ pub struct HeldBy {
     pub queue: String,
     /// Its vhost.
     pub vhost: String,
-    /// Why, as the log says it: `Queue orders`.
+    /// The cause as it appears in the log, for example `Queue orders`.
     pub cause: String,
-    /// For how long.
+    /// How long it has blocked the channel, in milliseconds.
     pub held_ms: u64,
 }
 
-/// Other limits for a node's alarms, until it is started again or its configuration changes. What is
-/// absent stays. A share is one of the memory that the process may use.
+/// Overrides a node's alarm thresholds until it restarts or its configuration changes. Omitted
+/// fields are unchanged. A share is a fraction of the memory available to the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AlarmLimits {
-    /// Memory of the process above which publishers wait.
+    /// Process memory in bytes above which publishers are blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// The same as a share.
+    /// The memory threshold as a share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_share: Option<f64>,
-    /// Free disk space below which publishers wait.
+    /// Free disk space in bytes below which publishers are blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free_bytes: Option<u64>,
-    /// The same as a share of memory.
+    /// The disk threshold as a share of memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free_memory_share: Option<f64>,
-    /// Raises the alarm of memory whatever is used, until it is said otherwise: to see what clients do.
+    /// Forces the memory alarm on until it is set to false, to test how clients react.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_alarm: Option<bool>,
-    /// The same for the alarm of disk space.
+    /// Forces the disk alarm on in the same way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_alarm: Option<bool>,
 }

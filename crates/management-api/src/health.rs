@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The answer of a health check. What does not apply to a check is absent.
+/// The result of a health check. Fields that do not apply to the check are absent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -16,34 +16,34 @@ pub struct Health {
     /// Alarms in effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alarms: Option<Vec<Alarm>>,
-    /// The port that was asked for.
+    /// The port that was checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// Ports that are listened on.
+    /// Ports with an active listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ports: Option<Vec<u16>>,
-    /// Protocols that are spoken.
+    /// Protocols with an active listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocols: Option<Vec<String>>,
-    /// What is not listened on: a port, or a list of protocols.
+    /// The port, or the list of protocols, without an active listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing: Option<Value>,
-    /// Queues in danger.
+    /// Queues that caused the check to fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queues: Option<Vec<Value>>,
     /// Vhosts that are down.
     #[serde(rename = "virtual-hosts", skip_serializing_if = "Option::is_none")]
     pub vhosts: Option<Vec<String>>,
-    /// Certificates that run out.
+    /// Certificates that expire within the given period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expired: Option<Vec<Value>>,
 }
 
-/// A resource that is short.
+/// A resource alarm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Alarm {
-    /// Where.
+    /// Node name.
     pub node: String,
     /// `memory` or `disk`.
     pub resource: String,

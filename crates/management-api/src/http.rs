@@ -45,7 +45,7 @@ pub enum ClientError {
     #[error("{0}")]
     Options(String),
     /// Nobody answers, or the connection broke.
-    #[error("{url} does not answer: {why}")]
+    #[error("cannot reach {url}: {why}")]
     Unreachable {
         /// Where the request went.
         url: String,
@@ -53,7 +53,7 @@ pub enum ClientError {
         why: String,
     },
     /// It took too long.
-    #[error("{url} did not answer in time")]
+    #[error("the request to {url} timed out")]
     TimedOut {
         /// Where the request went.
         url: String,
@@ -69,7 +69,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The answer is not what the API writes.
-    #[error("the answer of {url} cannot be read: {why}")]
+    #[error("invalid response from {url}: {why}")]
     Unreadable {
         /// Where the request went.
         url: String,
@@ -115,7 +115,7 @@ impl Client {
         let url = options.url.trim_end_matches('/').to_owned();
         if !(url.starts_with("http://") || url.starts_with("https://")) {
             return Err(ClientError::Options(format!(
-                "'{url}' is no address: it must begin with http:// or https://"
+                "invalid URL '{url}': it must begin with http:// or https://"
             )));
         }
         // A proxy cannot reach this machine's loopback interface, and must not see its passwords.
@@ -401,7 +401,7 @@ fn tls(options: &ClientOptions) -> Result<TlsConfig, ClientError> {
         }
     }
     if certificates.is_empty() && options.url.starts_with("https://") && !options.insecure {
-        let why = "no certificates vouch for the server: name a file of them";
+        let why = "no CA certificates to verify the server with; specify a CA certificate file";
         return Err(ClientError::Options(why.to_owned()));
     }
     let certificates: Vec<Certificate<'static>> = certificates;

@@ -13,50 +13,50 @@ use crate::flow::{ChannelHold, QueueFlow};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueWhy {
     /// `no_consumer`, `consumers_are_the_limit`, `tenant_limit`, `stuck_consumer`,
-    /// `consumers_have_room`, `keeping_up`, `idle`, `unused`; `no_majority` while too few members of its group are there, `node_down`
-    /// while the only node that has it cannot be reached.
+    /// `consumers_have_room`, `keeping_up`, `idle` or `unused`; `no_majority` if too few of the
+    /// queue's members are online; `node_down` if the only node that hosts it is unreachable.
     pub verdict: String,
-    /// The same in a sentence.
+    /// Human-readable explanation.
     pub text: String,
-    /// What to do about it.
+    /// Suggested next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
-    /// The figures behind it; names end in their unit.
+    /// The statistics behind the verdict; names end in their unit.
     pub figures: BTreeMap<String, Value>,
-    /// Who holds deliveries, the longest first.
+    /// Consumers with their unacknowledged deliveries, oldest delivery first.
     pub consumers: Vec<ConsumerLoad>,
-    /// Its standing towards its capacity, once it has one or holds somebody.
+    /// Flow control state; present if the queue has a limit or blocks a publisher.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<QueueFlow>,
 }
 
-/// What a consumer has in hand.
+/// A consumer's unacknowledged deliveries.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConsumerLoad {
-    /// Its tag; absent when the messages were got.
+    /// Consumer tag; absent for `basic.get`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_tag: Option<String>,
     /// Its channel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub channel: Option<String>,
-    /// Most that it may have in hand; 0 is no limit.
+    /// Prefetch count; 0 means no limit.
     pub prefetch: u16,
-    /// What it has in hand.
+    /// Number of unacknowledged deliveries.
     pub unacked: u64,
-    /// How long it has had the oldest of them.
+    /// Age of the oldest unacknowledged delivery, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_unacked_ms: Option<u64>,
-    /// The limit of its user or vhost that keeps it from being given more.
+    /// The user or virtual host limit that prevents further deliveries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_by: Option<String>,
 }
 
-/// The settings that a queue goes by.
+/// A queue's effective settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueSettings {
-    /// Each that a queue can have.
+    /// Every setting that a queue can have.
     pub settings: Vec<QueueSetting>,
     /// The policy in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,13 +72,14 @@ pub struct QueueSettings {
 pub struct QueueSetting {
     /// The policy key, without `x-`.
     pub key: String,
-    /// What holds.
+    /// The effective value.
     pub value: Value,
-    /// `argument`, `policy NAME`, `operator policy NAME`, `vhost default`, `default`.
+    /// Source of the value: `argument`, `policy NAME`, `operator policy NAME`, `vhost default`,
+    /// `default`.
     pub origin: String,
 }
 
-/// Body of a question for a route.
+/// Request body of a routing test.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -89,13 +90,13 @@ pub struct RouteQuestion {
     pub headers: Map<String, Value>,
 }
 
-/// Where a message would go.
+/// The queues that a message would be routed to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RouteAnswer {
-    /// Whether any queue would take it.
+    /// Whether the message would be routed to at least one queue.
     pub routed: bool,
-    /// Those that would.
+    /// The matching queues.
     pub queues: Vec<RoutedTo>,
 }
 
@@ -105,56 +106,56 @@ pub struct RouteAnswer {
 pub struct RoutedTo {
     /// The queue.
     pub queue: String,
-    /// The bindings on the way, in words.
+    /// A description of the bindings that lead to the queue.
     pub why: String,
 }
 
-/// Why a publisher is held, or that it is not.
+/// Whether a publisher is blocked, and why.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PublisherWhy {
     /// The channel.
     pub name: String,
-    /// Whether it may publish: `open`, `held`.
+    /// `open`, or `held` if the publisher is blocked.
     pub state: String,
-    /// The same in a sentence.
+    /// Human-readable explanation.
     pub text: String,
-    /// What holds it.
+    /// What blocks the publisher.
     pub reasons: Vec<HoldReason>,
-    /// How it is held: what waits, and the levers in use.
+    /// Details of the block: waiting messages and the flow control mechanisms in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<ChannelHold>,
-    /// Publishes that wait for a confirm.
+    /// Messages published but not yet confirmed.
     pub unconfirmed: u64,
-    /// Unroutable publishes that were dropped or returned.
+    /// Unroutable messages that were dropped or returned.
     pub unroutable: u64,
 }
 
-/// One thing that holds a publisher.
+/// One cause of a publisher being blocked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HoldReason {
     /// `queue`, `node`, `limit`.
     pub kind: String,
-    /// The queue, when it is one.
+    /// The queue, if `kind` is `queue`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
-    /// In a sentence.
+    /// Human-readable explanation.
     pub text: String,
 }
 
-/// Something that happened.
+/// An event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EventShape {
-    /// `queue.created`, `connection.closed`, `policy.set`, …; `lost` when the listener was too
-    /// slow.
+    /// `queue.created`, `connection.closed`, `policy.set`, …; `lost` if events were dropped because
+    /// the client read too slowly.
     pub event: String,
-    /// When, ISO 8601.
+    /// When it happened, ISO 8601.
     pub time: String,
-    /// Where, for what belongs to a vhost.
+    /// The virtual host, if the object belongs to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
-    /// The thing it happened to.
+    /// The object that the event is about.
     pub about: String,
 }

@@ -5,48 +5,48 @@ use serde_json::{Map, Value};
 
 use crate::client::ChannelDetails;
 
-/// Body of a publish.
+/// Request body for publishing a message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PublishRequest {
-    /// By AMQP's names; `headers` is an object.
+    /// Message properties under their AMQP names; `headers` is an object.
     pub properties: Map<String, Value>,
     /// The routing key.
     pub routing_key: String,
-    /// The body, as `payload_encoding` says.
+    /// The body, encoded as given by `payload_encoding`.
     pub payload: String,
     /// `string` or `base64`.
     pub payload_encoding: String,
 }
 
-/// Answer to a publish.
+/// The result of publishing a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Routed {
-    /// Whether a queue took the message.
+    /// Whether the message was routed to at least one queue.
     pub routed: bool,
 }
 
-/// Body of a get.
+/// Request body for getting messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GetRequest {
-    /// Most messages.
+    /// Maximum number of messages.
     pub count: u64,
     /// `ack_requeue_true`, `ack_requeue_false`, `reject_requeue_true`, `reject_requeue_false`.
     pub ackmode: String,
     /// `auto` or `base64`.
     pub encoding: String,
-    /// Most bytes of each body.
+    /// Truncate each body to this many bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub truncate: Option<usize>,
 }
 
-/// A message that was got.
+/// A message fetched from a queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GotMessage {
-    /// Whether it was handed out before.
+    /// Whether it was delivered before.
     pub redelivered: bool,
     /// Messages still ready.
     pub message_count: u32,
@@ -55,45 +55,45 @@ pub struct GotMessage {
     pub content: MessageContent,
 }
 
-/// A message that was looked at where it is.
+/// A message inspected without removing it from its queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueuedMessage {
-    /// Its number in the queue, growing in the order of publishing.
+    /// Its sequence number in the queue, in publishing order.
     pub entry: u64,
     /// `ready`, `unacked`, `delayed`, `dead-lettering`.
     pub state: String,
-    /// Bytes as the length limits count them.
+    /// Size in bytes, as counted by queue length limits.
     pub bytes: u32,
-    /// The level it is delivered at.
+    /// Effective priority.
     pub priority: u8,
-    /// Whether the publisher wants it kept.
+    /// Whether it was published as persistent.
     pub persistent: bool,
     /// When it expires, in milliseconds since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
-    /// Returns that count towards the delivery limit.
+    /// Number of requeues that count towards the delivery limit.
     pub delivery_count: u32,
-    /// All returns.
+    /// Total number of requeues.
     pub acquired_count: u32,
-    /// The consumer that has it.
+    /// The consumer that it was delivered to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_tag: Option<String>,
-    /// The channel that has it.
+    /// The channel that it was delivered on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub channel_details: Option<ChannelDetails>,
-    /// Since when it is handed out, in milliseconds since the epoch.
+    /// When it was delivered, in milliseconds since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unacked_since: Option<u64>,
-    /// When it is ready again, in milliseconds since the epoch, while it is held back.
+    /// When a delayed message becomes ready again, in milliseconds since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delayed_until: Option<u64>,
-    /// Exchange, routing key, properties and body, unless it has left meanwhile.
+    /// Exchange, routing key, properties and body; absent if the message has since left the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<MessageContent>,
 }
 
-/// What a message consists of.
+/// The content of a message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MessageContent {
@@ -103,9 +103,9 @@ pub struct MessageContent {
     pub exchange: String,
     /// Routing key of the original publish.
     pub routing_key: String,
-    /// By AMQP's names. An empty block is an empty array, as RabbitMQ writes it.
+    /// Message properties under their AMQP names; an empty array if there are none, as in RabbitMQ.
     pub properties: Value,
-    /// The body, as `payload_encoding` says.
+    /// The body, encoded as given by `payload_encoding`.
     pub payload: String,
     /// `string` when it is UTF-8, else `base64`.
     pub payload_encoding: String,

@@ -2,22 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Answer to a list request with `page`.
+/// The response to a list request with `page`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Page<T> {
-    /// Items that the filter left.
+    /// Number of items that match the filter.
     pub filtered_count: usize,
-    /// Items of this page.
+    /// Number of items on this page.
     pub item_count: usize,
-    /// The page.
+    /// The items on this page.
     pub items: Vec<T>,
-    /// Its number, from 1.
+    /// Page number, starting at 1.
     pub page: usize,
-    /// How many there are.
+    /// Number of pages.
     pub page_count: usize,
-    /// Most items of a page.
+    /// Maximum number of items per page.
     pub page_size: usize,
-    /// Items before the filter.
+    /// Number of items before filtering.
     pub total_count: usize,
 }

@@ -13,21 +13,21 @@ pub struct Policy {
     pub vhost: String,
     /// Its name.
     pub name: String,
-    /// A regular expression, searched anywhere in the name.
+    /// A regular expression that may match anywhere in the name.
     pub pattern: String,
     /// What it applies to.
     #[serde(rename = "apply-to")]
     pub apply_to: String,
-    /// Key to value.
+    /// Policy keys and their values.
     pub definition: Value,
-    /// The highest matching one is chosen.
+    /// Of the matching policies, the one with the highest priority applies.
     pub priority: Value,
-    /// `file` if a policy file holds it: then only the file changes it.
+    /// `file` if the policy is defined in a policy file; it can then be changed only there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
 }
 
-/// A value that a component keeps.
+/// A runtime parameter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Parameter {
@@ -35,13 +35,13 @@ pub struct Parameter {
     pub value: Value,
     /// Its vhost.
     pub vhost: String,
-    /// Whose it is.
+    /// The component that it belongs to.
     pub component: String,
     /// Its name.
     pub name: String,
 }
 
-/// A value of the whole cluster.
+/// A global runtime parameter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GlobalParameter {
@@ -51,16 +51,16 @@ pub struct GlobalParameter {
     pub value: Value,
 }
 
-/// Limits of a vhost or of a user; the other name is absent.
+/// The limits of a virtual host or a user. Only one of `vhost` and `user` is present.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Limits {
-    /// Of this vhost.
+    /// Virtual host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
-    /// Of this user.
+    /// User name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Name to limit; negative is none.
+    /// Limits by name; a negative value means no limit.
     pub value: BTreeMap<String, i64>,
 }

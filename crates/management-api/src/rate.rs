@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How fast a counter grows; the history only when it was asked for.
+/// A counter's rate of change. Samples and averages are included only on request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Rate {
@@ -14,12 +14,12 @@ pub struct Rate {
     /// Per second, over all samples.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub avg_rate: Option<f64>,
-    /// Newest first.
+    /// Samples, newest first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub samples: Option<Vec<Sample>>,
 }
 
-/// A counter at one time.
+/// A counter's value at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Sample {
@@ -31,7 +31,7 @@ pub struct Sample {
 
 macro_rules! message_stats {
     ($($(#[$doc:meta])* $counter:ident $details:ident,)*) => {
-        /// What happened to messages. A counter is absent where it does not apply, or before its
+        /// Message counters and rates. A counter is absent if it does not apply, or before its
         /// first event.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -41,7 +41,7 @@ macro_rules! message_stats {
                 $(#[$doc])*
                 #[serde(skip_serializing_if = "Option::is_none")]
                 pub $counter: Option<u64>,
-                /// Its rate.
+                /// Rate of change of the counter.
                 #[serde(skip_serializing_if = "Option::is_none")]
                 pub $details: Option<Rate>,
             )*
@@ -50,31 +50,31 @@ macro_rules! message_stats {
 }
 
 message_stats! {
-    /// Settled by consumers.
+    /// Acknowledged by consumers.
     ack ack_details,
     /// Confirmed to publishers.
     confirm confirm_details,
-    /// Delivered to consumers that acknowledge.
+    /// Delivered to consumers in manual acknowledgement mode.
     deliver deliver_details,
-    /// Delivered and got, with and without acknowledgement.
+    /// Delivered to consumers or fetched with `basic.get`, in either acknowledgement mode.
     deliver_get deliver_get_details,
-    /// Delivered to consumers that do not acknowledge.
+    /// Delivered to consumers in automatic acknowledgement mode.
     deliver_no_ack deliver_no_ack_details,
     /// Unroutable and dropped.
     drop_unroutable drop_unroutable_details,
-    /// Got by `basic.get` with acknowledgement.
+    /// Fetched with `basic.get` in manual acknowledgement mode.
     get get_details,
-    /// Answers `get-empty`.
+    /// `basic.get` calls that found the queue empty.
     get_empty get_empty_details,
-    /// Got by `basic.get` without acknowledgement.
+    /// Fetched with `basic.get` in automatic acknowledgement mode.
     get_no_ack get_no_ack_details,
     /// Published.
     publish publish_details,
-    /// Came into an exchange.
+    /// Published to an exchange.
     publish_in publish_in_details,
-    /// Left an exchange for a queue.
+    /// Routed from an exchange to a queue.
     publish_out publish_out_details,
-    /// Delivered once more.
+    /// Redelivered.
     redeliver redeliver_details,
     /// Unroutable and returned.
     return_unroutable return_unroutable_details,

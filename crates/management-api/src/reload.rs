@@ -3,27 +3,27 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What became of the files.
+/// The result of loading the configuration and policy files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReloadStatus {
     /// The configuration.
     pub configuration: FilesStatus,
     /// Policy files.
     pub policies: FilesStatus,
-    /// Keys whose new value counts at the next start only.
+    /// Changed keys that take effect only after a restart.
     pub restart_needed: Vec<String>,
 }
 
-/// What became of one kind of files.
+/// The result of loading one kind of file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilesStatus {
-    /// The files that are in force, in the order in which they count.
+    /// The files in effect, in the order in which they are applied.
     pub files: Vec<String>,
-    /// How often files were put into force.
+    /// Number of successful loads.
     pub loads: u64,
-    /// How often they were refused.
+    /// Number of failed loads.
     pub failures: u64,
-    /// What is wrong with the files as they are; empty if they are in force.
+    /// Errors in the current files; empty if they are in effect.
     pub faults: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ impl FilesStatus {
     }
 }
 
-/// Policies of files, as they are given to the broker for a look.
+/// The contents of policy files, sent to the broker for a dry run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PolicyFileBody {
     /// Policies and operator policies: vhost, scope, policy.

@@ -3,30 +3,30 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Body of a move or a redrive: one part of the work.
+/// Request body for one batch of a move or a redrive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct MoveRequest {
-    /// Where messages go; a redrive without it sends each to where it came from.
+    /// The destination. If omitted, a redrive sends each message back to where it came from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<MoveTarget>,
-    /// Which messages.
+    /// Selects the messages to move.
     pub filter: MessageFilter,
-    /// Looks at entries after this one only: `last_entry` of the part before.
+    /// Examine only entries after this one: the `last_entry` of the previous batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
-    /// Moves no more than so many.
+    /// Maximum number of messages to move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
-    /// Moves no more than so many a second.
+    /// Maximum number of messages to move per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<f64>,
-    /// Moves nothing, and tells what would move.
+    /// Report what would be moved, without moving anything.
     pub dry_run: bool,
 }
 
-/// Where messages go: a queue, or an exchange with a routing key.
+/// The destination: a queue, or an exchange with a routing key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -37,72 +37,73 @@ pub struct MoveTarget {
     /// An exchange.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exchange: Option<String>,
-    /// The routing key there; the message's own when absent.
+    /// The routing key to publish with; defaults to the message's own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routing_key: Option<String>,
 }
 
-/// Which messages: those that meet every condition that is given.
+/// Selects the messages that meet all given conditions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct MessageFilter {
-    /// Why the message died last: `rejected`, `expired`, `maxlen`, `delivery_limit`.
+    /// Why the message was last dead-lettered: `rejected`, `expired`, `maxlen`, `delivery_limit`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The queue that it died in last.
+    /// The queue that it was last dead-lettered from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub died_in: Option<String>,
     /// Headers with these values.
     #[serde(skip_serializing_if = "Map::is_empty")]
     pub headers: Map<String, Value>,
-    /// Died, or was published, at least so many milliseconds ago.
+    /// Dead-lettered, or published, at least this many milliseconds ago.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub older_than_ms: Option<u64>,
-    /// Died, or was published, at most so many milliseconds ago.
+    /// Dead-lettered, or published, at most this many milliseconds ago.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newer_than_ms: Option<u64>,
 }
 
-/// What a part of the work came to.
+/// The result of one batch of a move or a redrive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct MoveReport {
-    /// Messages looked at.
+    /// Messages examined.
     pub examined: u64,
-    /// Those that the filter left.
+    /// Messages that matched the filter.
     pub matched: u64,
-    /// Those that their target has taken.
+    /// Messages that the destination accepted.
     pub moved: u64,
-    /// Those that no queue took, or that their target refused: they stay where they are.
+    /// Messages that were unroutable or that the destination rejected; they stay in the source
+    /// queue.
     pub refused: u64,
-    /// The last entry looked at.
+    /// The last entry examined.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_entry: Option<u64>,
-    /// Whether there is more to look at.
+    /// Whether there are more messages to examine.
     pub more: bool,
-    /// Whether nothing was moved on purpose.
+    /// Whether this was a dry run.
     pub dry_run: bool,
     /// The first messages of a dry run.
     pub samples: Vec<MoveSample>,
 }
 
-/// A message that would move.
+/// A message that would be moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct MoveSample {
-    /// Its number in the queue.
+    /// Its sequence number in the queue.
     pub entry: u64,
-    /// Why it died.
+    /// Why it was dead-lettered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The queue it died in.
+    /// The queue that it was dead-lettered from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub died_in: Option<String>,
-    /// The exchange it would go to.
+    /// The exchange that it would be published to.
     pub to_exchange: String,
-    /// Its routing key there.
+    /// The routing key that it would be published with.
     pub to_routing_key: String,
 }

@@ -10,34 +10,34 @@ use crate::flow::QueueFlow;
 use crate::rate::{MessageStats, Rate};
 use crate::trouble::DeadLettersHeld;
 
-/// A queue. The list form leaves out what only the detailed one has.
+/// A queue. Lists omit the fields that only the detailed form has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Queue {
     /// Name.
     pub name: String,
-    /// Vhost.
+    /// Virtual host.
     pub vhost: String,
     /// `classic` or `quorum`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Outlives a restart.
+    /// Whether it survives a restart.
     pub durable: bool,
-    /// Deleted with its last consumer.
+    /// Whether it is deleted when its last consumer is gone.
     pub auto_delete: bool,
-    /// For one connection only.
+    /// Whether it is exclusive to one connection.
     pub exclusive: bool,
-    /// As declared, with the type that was chosen.
+    /// Arguments as declared, plus the resolved queue type.
     pub arguments: Value,
-    /// Where it lives, or its leader.
+    /// The node that hosts the queue or its leader.
     pub node: String,
     /// `running`, `flow`, `minority`, `down`.
     pub state: String,
-    /// Made by the broker for itself.
+    /// Whether the broker created it for internal use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub internal: Option<bool>,
-    /// The part of the broker that it is for; false for none.
+    /// The broker component that owns it; false if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub internal_owner: Option<bool>,
     /// The policy that applies; `null` in the detailed form when there is none.
@@ -46,128 +46,127 @@ pub struct Queue {
     /// The operator policy that applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operator_policy: Option<Value>,
-    /// Both in one.
+    /// The policy and the operator policy, merged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub effective_policy_definition: Option<Value>,
 
-    /// Members of the replica group.
+    /// Nodes that host a replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
-    /// Those that are up.
+    /// Members that are online.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub online: Option<Vec<String>>,
-    /// The one that delivers.
+    /// The node that hosts the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Most counted returns of a message, or the word `unlimited`.
+    /// The delivery limit, or the string `unlimited`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery_limit: Option<Value>,
-    /// `disabled`, or which returns are held back and for how long.
+    /// `disabled`, or which requeued messages are delayed and for how long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed_retry: Option<String>,
 
-    /// The figures; absent when they were not asked for.
+    /// Statistics; absent if they were not requested.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub figures: Option<QueueFigures>,
-    /// The three counts alone, when only they were asked for.
+    /// The three message counts, if only totals were requested.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub totals: Option<QueueCountsOnly>,
 
-    /// Its standing towards its capacity, once it has one or holds somebody.
+    /// Flow control state; present if the queue has a limit or blocks a publisher.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flow: Option<QueueFlow>,
-    /// Whose it is, for exclusive ones.
+    /// The connection that owns an exclusive queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner_pid_details: Option<ConnectionDetails>,
-    /// Its consumers, in the single form.
+    /// Its consumers; only when a single queue is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consumer_details: Option<Vec<Consumer>>,
-    /// Deliveries by channel, in the single form.
+    /// Deliveries by channel; only when a single queue is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliveries: Option<Vec<Value>>,
-    /// Publishes by exchange, in the single form.
+    /// Publishes by exchange; only when a single queue is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incoming: Option<Vec<Value>>,
 }
 
-/// The three counts of a queue.
+/// A queue's total, ready and unacknowledged message counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueCountsOnly {
     /// All messages.
     pub messages: u64,
-    /// Those ready.
+    /// Messages ready for delivery.
     pub messages_ready: u64,
-    /// Those handed out.
+    /// Messages delivered but not yet acknowledged.
     pub messages_unacknowledged: u64,
 }
 
-/// What a queue holds and does.
+/// A queue's statistics.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct QueueFigures {
     /// All messages.
     pub messages: u64,
-    /// Its rate.
+    /// Rate of change of `messages`.
     pub messages_details: Rate,
-    /// Those ready.
+    /// Messages ready for delivery.
     pub messages_ready: u64,
-    /// Its rate.
+    /// Rate of change of `messages_ready`.
     pub messages_ready_details: Rate,
-    /// Those handed out.
+    /// Messages delivered but not yet acknowledged.
     pub messages_unacknowledged: u64,
-    /// Its rate.
+    /// Rate of change of `messages_unacknowledged`.
     pub messages_unacknowledged_details: Rate,
-    /// Those that outlive a restart.
+    /// Messages that survive a restart.
     pub messages_persistent: u64,
-    /// How long the oldest message has been there at least, in milliseconds; absent while nobody
-    /// knows.
+    /// Lower bound of the oldest message's age in milliseconds; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oldest_message_age_ms: Option<u64>,
-    /// Those in memory.
+    /// Messages in memory.
     pub messages_ram: u64,
-    /// Ready ones in memory (classic queues).
+    /// Ready messages in memory (classic queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_ready_ram: Option<u64>,
-    /// Handed out and in memory (classic queues).
+    /// Unacknowledged messages in memory (classic queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_unacknowledged_ram: Option<u64>,
     /// Bytes of all messages, as length limits count them.
     pub message_bytes: u64,
-    /// Bytes ready.
+    /// Bytes of ready messages.
     pub message_bytes_ready: u64,
-    /// Bytes handed out.
+    /// Bytes of unacknowledged messages.
     pub message_bytes_unacknowledged: u64,
     /// Bytes in memory.
     pub message_bytes_ram: u64,
-    /// Bytes that outlive a restart.
+    /// Bytes of messages that survive a restart.
     pub message_bytes_persistent: u64,
-    /// Consumers, waiting ones included.
+    /// Number of consumers, including inactive ones.
     pub consumers: u64,
-    /// Share of the time in which its consumers could take more, 0 to 1.
+    /// Fraction of the time in which its consumers could accept more messages, from 0 to 1.
     pub consumer_capacity: f64,
-    /// The same under its old name.
+    /// Former name of `consumer_capacity`.
     pub consumer_utilisation: f64,
-    /// Bytes of memory that the queue takes, bodies not counted.
+    /// Bytes of memory used by the queue, excluding message bodies.
     pub memory: u64,
-    /// What happened to messages, once something has.
+    /// Message counters and rates; absent until there is activity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
-    /// Last use, ISO 8601, while nothing happens.
+    /// When the queue was last used, ISO 8601; present only while it is idle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<String>,
 
-    /// The active one of consumers that wait for each other; `null` in the detailed form.
+    /// Tag of the single active consumer; `null` in the detailed form if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub single_active_consumer_tag: Option<Value>,
-    /// The one consumer that wanted to be alone (classic queues).
+    /// Tag of the exclusive consumer (classic queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exclusive_consumer_tag: Option<Value>,
-    /// Time of the first message by its own word (classic queues).
+    /// The `timestamp` property of the first message (classic queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head_message_timestamp: Option<Value>,
-    /// Format of the store (classic queues).
+    /// Storage format version (classic queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_version: Option<u8>,
 
@@ -177,37 +176,38 @@ pub struct QueueFigures {
     /// Ready messages by priority (quorum queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_by_priority: Option<BTreeMap<String, u64>>,
-    /// Returned and ready (quorum queues).
+    /// Requeued messages that are ready (quorum queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_ready_returned: Option<u64>,
-    /// Returned and held back (quorum queues, and others that hold any).
+    /// Requeued messages that are delayed (quorum queues, and other queues that have any).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_delayed: Option<u64>,
-    /// When the first of them is ready again, in milliseconds since the epoch.
+    /// When the first delayed message becomes ready, in milliseconds since the epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_delayed_at: Option<u64>,
-    /// When the last of them is.
+    /// When the last delayed message becomes ready, in milliseconds since the epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_delayed_at: Option<u64>,
-    /// On their way to the dead-letter exchange (quorum queues).
+    /// Messages being dead-lettered (quorum queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_dlx: Option<u64>,
-    /// Their bytes.
+    /// Bytes of messages being dead-lettered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes_dlx: Option<u64>,
-    /// Why dead letters stay here, while they do.
+    /// Why dead letters cannot be delivered; present only while that is the case.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letters_held: Option<DeadLettersHeld>,
-    /// Messages that died with a dead letter, by reason, once one has.
+    /// Dead-lettered messages by reason; absent until there is one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub messages_dead_lettered: BTreeMap<String, u64>,
-    /// Messages that died and had nowhere to go, by reason, once one has.
+    /// Messages dropped instead of dead-lettered, by reason; absent until there is one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub messages_dropped: BTreeMap<String, u64>,
-    /// Settlements of deliveries that nobody held any more, once there was one.
+    /// Acknowledgements and rejections of deliveries that were no longer outstanding; absent until
+    /// there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub late_settles: Option<u64>,
-    /// Files that are open, by node (quorum queues).
+    /// Open files by node (quorum queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_files: Option<BTreeMap<String, u64>>,
 }
@@ -216,33 +216,33 @@ pub struct QueueFigures {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Exchange {
-    /// Name; empty for the default one.
+    /// Name; empty for the default exchange.
     pub name: String,
-    /// Vhost.
+    /// Virtual host.
     pub vhost: String,
     /// Type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Outlives a restart.
+    /// Whether it survives a restart.
     pub durable: bool,
-    /// Deleted with its last binding.
+    /// Whether it is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Not for publishers.
+    /// Whether it is internal; clients cannot publish to an internal exchange.
     pub internal: bool,
-    /// As declared.
+    /// Arguments as declared.
     pub arguments: Value,
-    /// Who made it; the broker does not keep it.
+    /// Present for compatibility; the broker does not record who declared the exchange.
     pub user_who_performed_action: String,
     /// The policy that applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// What happened to messages, once something has.
+    /// Message counters and rates; absent until there is activity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
-    /// Publishes by channel, in the single form.
+    /// Publishes by channel; only when a single exchange is requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incoming: Option<Vec<Value>>,
-    /// Publishes by queue, in the single form.
+    /// Publishes by queue; only when a single exchange is requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outgoing: Option<Vec<Value>>,
 }
@@ -251,18 +251,18 @@ pub struct Exchange {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Binding {
-    /// The exchange that messages come from.
+    /// The source exchange.
     pub source: String,
-    /// Vhost.
+    /// Virtual host.
     pub vhost: String,
-    /// Where they go.
+    /// The destination queue or exchange.
     pub destination: String,
     /// `queue` or `exchange`.
     pub destination_type: String,
     /// The binding key.
     pub routing_key: String,
-    /// As declared.
+    /// Arguments as declared.
     pub arguments: Value,
-    /// Its name in paths.
+    /// Identifies the binding in URL paths.
     pub properties_key: String,
 }

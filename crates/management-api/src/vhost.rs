@@ -6,66 +6,66 @@ use serde::{Deserialize, Serialize};
 
 use crate::rate::{MessageStats, Rate};
 
-/// A vhost.
+/// A virtual host.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Vhost {
     /// Name.
     pub name: String,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
-    /// For people.
+    /// Tags.
     pub tags: Vec<String>,
-    /// The type of queues that do not name one.
+    /// The type of queues that are declared without one.
     pub default_queue_type: String,
-    /// Whether it cannot be deleted.
+    /// Whether deletion protection is enabled.
     pub protected_from_deletion: bool,
-    /// The same once more, as definitions have it.
+    /// The same settings, in the form used by definitions.
     pub metadata: VhostMetadata,
-    /// Whether the firehose runs.
+    /// Whether firehose tracing is enabled.
     pub tracing: bool,
-    /// Node name to `running`.
+    /// State by node name: `running`.
     pub cluster_state: BTreeMap<String, String>,
-    /// Messages of all queues.
+    /// Messages in all queues.
     pub messages: u64,
-    /// Its rate.
+    /// Rate of change of `messages`.
     pub messages_details: Rate,
-    /// Those ready.
+    /// Messages ready for delivery.
     pub messages_ready: u64,
-    /// Its rate.
+    /// Rate of change of `messages_ready`.
     pub messages_ready_details: Rate,
-    /// Those handed out.
+    /// Messages delivered but not yet acknowledged.
     pub messages_unacknowledged: u64,
-    /// Its rate.
+    /// Rate of change of `messages_unacknowledged`.
     pub messages_unacknowledged_details: Rate,
-    /// What happened to messages, once something has.
+    /// Message counters and rates; absent until there is activity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
-    /// Octets read from connections.
+    /// Bytes received from clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recv_oct: Option<u64>,
-    /// Its rate.
+    /// Rate of change of `recv_oct`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recv_oct_details: Option<Rate>,
-    /// Octets written to connections.
+    /// Bytes sent to clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub send_oct: Option<u64>,
-    /// Its rate.
+    /// Rate of change of `send_oct`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub send_oct_details: Option<Rate>,
 }
 
-/// What an operator says of a vhost.
+/// A virtual host's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VhostMetadata {
-    /// For people.
+    /// Human-readable description.
     pub description: String,
-    /// For people.
+    /// Tags.
     pub tags: Vec<String>,
-    /// The type of queues that do not name one.
+    /// The type of queues that are declared without one.
     pub default_queue_type: String,
-    /// Present when it is true.
+    /// Whether deletion protection is enabled; present only if true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub protected_from_deletion: bool,
 }

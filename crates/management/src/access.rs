@@ -262,7 +262,7 @@ pub(crate) async fn check_login(
         }
         AuthOutcome::Refused(why) => {
             api.auth_attempts().failed();
-            tracing::warn!(%why, "a login over HTTP is refused");
+            tracing::warn!(%why, "HTTP login refused");
             tokio::time::sleep(api.after_failure(peer)).await;
             Err(ApiError::BadCredentials)
         }

@@ -11,7 +11,7 @@ pub(crate) async fn apart<T: Send + 'static>(
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) => Err(ApiError::Broken(format!(
-            "a request was not worked on: {error}"
+            "failed to process the request: {error}"
         ))),
     }
 }

@@ -52,7 +52,7 @@ impl Listener for BoundedListener {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
         // Answers are small and written whole.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "an HTTP connection is served without TCP_NODELAY");
+            tracing::debug!(%error, "failed to set TCP_NODELAY on an HTTP connection");
         }
         let stream = match &self.tls {
             Some(acceptor) => acceptor.accept_lazily(stream, HANDSHAKE_MAX),

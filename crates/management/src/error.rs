@@ -133,8 +133,8 @@ impl IntoResponse for ApiError {
                 json!(reason),
             ),
             Self::Broken(why) => {
-                tracing::error!(why, "a request to the HTTP API failed");
-                let reason = json!("see the log of the node");
+                tracing::error!(why, "HTTP API request failed");
+                let reason = json!("internal error; see the node's log for details");
                 answer(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", reason)
             }
         }

@@ -260,7 +260,7 @@ impl InternalClient {
     /// Waits until nothing is under way.
     async fn confirmed(&self) -> Result<()> {
         let all = tokio::time::timeout(CONFIRM_TIMEOUT, self.verdicts.confirmed()).await;
-        all.map_err(|_| ApiError::Broken("a message was not confirmed in time".into()))
+        all.map_err(|_| ApiError::Broken("timed out waiting for a publisher confirm".into()))
     }
 
     /// Ends the session; what was got and not settled goes back.

@@ -17,6 +17,7 @@ mod neighbours;
 mod operator_access;
 mod options;
 mod paths;
+mod plural;
 mod process;
 mod prometheus;
 mod reload;

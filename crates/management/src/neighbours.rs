@@ -118,7 +118,7 @@ fn asked(question: Question, user: Option<&str>, query: &ListQuery) -> Bytes {
 
 fn rows(answer: &[u8]) -> Vec<Value> {
     serde_json::from_slice(answer).unwrap_or_else(|error| {
-        tracing::warn!(%error, "the answer of another node cannot be read");
+        tracing::warn!(%error, "failed to decode a response from another node");
         Vec::new()
     })
 }
@@ -134,7 +134,7 @@ impl Informant for Teller {
             let rows = match (api, asked) {
                 (Some(api), Ok(asked)) => answer(api, asked).await,
                 (_, Err(error)) => {
-                    tracing::warn!(%error, "the question of another node cannot be read");
+                    tracing::warn!(%error, "failed to decode a request from another node");
                     Vec::new()
                 }
                 (None, _) => Vec::new(),

@@ -149,7 +149,7 @@ impl Api {
 
     pub(crate) fn announce(&self, listeners: Vec<ListenerInfo>) {
         if self.0.listeners.set(listeners).is_err() {
-            tracing::warn!("listeners were announced twice; the first word stands");
+            tracing::warn!("listeners were registered twice; keeping the first registration");
         }
     }
 

@@ -4,6 +4,8 @@
 
 use management_api::ConsumerLoad;
 
+use crate::plural::counted;
+
 /// What a verdict is read from.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Figures {
@@ -53,14 +55,14 @@ impl Figures {
         let mut verdict = self.of_consumers();
         if self.held_publishers > 0 {
             verdict.text = format!(
-                "{}: {} publishers are held with {} messages; {}",
+                "{}: {} blocked with {} waiting; {}",
                 match (self.over_memory_share, self.short_of) {
-                    (true, _) => "over its memory".to_owned(),
-                    (false, Some(what)) => format!("the node is short of {what}"),
-                    (false, None) => "overfull".to_owned(),
+                    (true, _) => "over its memory limit".to_owned(),
+                    (false, Some(what)) => format!("resource alarm (low on {what})"),
+                    (false, None) => "over capacity".to_owned(),
                 },
-                self.held_publishers,
-                self.parked,
+                counted(self.held_publishers, "publisher"),
+                counted(self.parked, "message"),
                 verdict.text
             );
         }
@@ -71,10 +73,7 @@ impl Figures {
         let count = self.consumers.len();
         let of = |name, text: String, next: Option<String>| Verdict { name, text, next };
         if self.ready > 0 && count == 0 {
-            let text = match self.ready {
-                1 => "no consumer: 1 message waits".to_owned(),
-                ready => format!("no consumer: {ready} messages wait"),
-            };
+            let text = format!("no consumers: {} ready", counted(self.ready, "message"));
             return of("no_consumer", text, Some("start a consumer".into()));
         }
         let all_full = count > 0 && self.consumers.iter().all(Self::is_full);
@@ -90,32 +89,37 @@ impl Figures {
                 .iter()
                 .filter(|consumer| !Self::is_full(consumer))
                 .count();
+            let consumers = counted(count, "consumer");
             let text = match self.delivered_per_s > 0.0 {
                 true => format!(
-                    "messages flow: {:.0} a second go out, {free} of {count} consumers could take more",
+                    "messages are being delivered at {:.0}/s; {free} of {consumers} can accept more",
                     self.delivered_per_s
                 ),
                 false => format!(
-                    "{free} of {count} consumers could take more, but nothing goes out: their \
-                     connections do not read, or their channel is paused"
+                    "{free} of {consumers} can accept more, but nothing is being delivered: the \
+                     client is not reading from its connection, or its channel is paused"
                 ),
             };
             return of("consumers_have_room", text, None);
         }
         if self.unacked > 0 {
             let text = format!(
-                "consumers keep up: {} messages are in their hands",
-                self.unacked
+                "consumers are keeping up: {} unacknowledged",
+                counted(self.unacked, "message")
             );
             return of("keeping_up", text, None);
         }
         match count {
             0 => of(
                 "unused",
-                "nothing comes in and nobody consumes".into(),
+                "the queue is empty and has no consumers".into(),
                 None,
             ),
-            _ => of("idle", format!("{count} consumers wait for messages"), None),
+            _ => of(
+                "idle",
+                format!("{} waiting for messages", counted(count, "consumer")),
+                None,
+            ),
         }
     }
 
@@ -129,22 +133,16 @@ impl Figures {
         if !(all_full && self.acked_per_s == 0.0 && held_ms >= STUCK_MS) {
             return None;
         }
-        let tag = oldest
-            .consumer_tag
-            .as_deref()
-            .unwrap_or("(got, not consumed)");
-        let channel = oldest
-            .channel
-            .as_deref()
-            .unwrap_or("a channel that is gone");
+        let tag = oldest.consumer_tag.as_deref().unwrap_or("(basic.get)");
+        let channel = oldest.channel.as_deref().unwrap_or("a closed channel");
         Some(Verdict {
             name: "stuck_consumer",
             text: format!(
-                "a consumer is stuck: {tag} on {channel} has held a message for {} s and nothing is \
-                 acknowledged",
+                "a consumer is stuck: {tag} on {channel} has had a message unacknowledged for \
+                 {} s, and no messages are being acknowledged",
                 held_ms / 1000
             ),
-            next: Some("look at that program, or close its connection".into()),
+            next: Some("check the consumer application, or close its connection".into()),
         })
     }
 
@@ -156,16 +154,23 @@ impl Figures {
             .find_map(|load| load.held_by.as_ref())?;
         Some(Verdict {
             name: "tenant_limit",
-            text: format!("consumers may have no more in hand: {limit}"),
-            next: Some("settle deliveries of that tenant, or raise its max-unacked".into()),
+            text: format!("deliveries are paused: {limit}"),
+            next: Some(
+                "acknowledge or reject that user's or vhost's deliveries, or raise its \
+                 max-unacked limit"
+                    .into(),
+            ),
         })
     }
 
     fn too_few(&self) -> Verdict {
         let count = self.consumers.len();
-        let mut text = format!("consumers are the limit: all {count} are at their prefetch");
+        let mut text = match count {
+            1 => "the consumer has reached its prefetch limit".to_owned(),
+            _ => format!("all {count} consumers have reached their prefetch limit"),
+        };
         if let Some(ms) = self.handling_ms() {
-            text.push_str(&format!(", a message takes them {ms} ms"));
+            text.push_str(&format!("; processing takes about {ms} ms per message"));
         }
         let more = match self.acked_per_s > 0.0 {
             // As many as take what comes in, and no fewer than one.
@@ -179,7 +184,8 @@ impl Figures {
             name: "consumers_are_the_limit",
             text,
             next: Some(format!(
-                "add about {more} consumers, or raise their prefetch"
+                "add about {}, or raise the prefetch count",
+                counted(more, "consumer")
             )),
         }
     }
@@ -214,11 +220,9 @@ mod tests {
         };
         let verdict = figures.verdict();
         assert_eq!(verdict.name, "no_consumer");
-        assert!(
-            verdict
-                .text
-                .starts_with("overfull: 2 publishers are held with 7 messages; no consumer")
-        );
+        assert!(verdict.text.starts_with(
+            "over capacity: 2 publishers blocked with 7 messages waiting; no consumers"
+        ));
     }
 
     #[test]
@@ -243,10 +247,10 @@ mod tests {
         };
         let verdict = figures.verdict();
         assert_eq!(verdict.name, "consumers_are_the_limit");
-        assert!(verdict.text.contains("takes them 200 ms"), "{verdict:?}");
+        assert!(verdict.text.contains("200 ms per message"), "{verdict:?}");
         assert_eq!(
             verdict.next.as_deref(),
-            Some("add about 4 consumers, or raise their prefetch")
+            Some("add about 4 consumers, or raise the prefetch count")
         );
     }
 

@@ -26,17 +26,17 @@ const deletion = (what, pathOf) =>
 function usersParts() {
   const users = list('Users', 'users', [
     column('Name', 'name'),
-    column('Tags', 'tags', (tags) => tags.join(', ') || 'none: AMQP only'),
+    column('Tags', 'tags', (tags) => tags.join(', ') || 'none (AMQP access only)'),
     column('Limits', 'limits'),
-    column('Change', '', (_, { name }) => deletion(`user ${name}`, () => path`users/${name}`)),
+    column('Actions', '', (_, { name }) => deletion(`user ${name}`, () => path`users/${name}`)),
   ]);
-  const save = form('Add a user, or give one a new password and tags', 'Save', [
+  const save = form('Add or update a user', 'Save', [
     ['name', 'Name', { required: true }],
     ['password', 'Password', { type: 'password', autocomplete: 'new-password', required: true }],
     ['tags', 'Tags', { placeholder: 'administrator, monitoring, policymaker, management' }],
   ], async ({ name, ...user }) => {
     await put(path`users/${name}`, user);
-    return `${name} is saved`;
+    return `User ${name} saved`;
   });
   return [users, save, live('Permissions', () => get('permissions'), permissionsTable), permissionsForm()];
 }
@@ -44,7 +44,7 @@ function usersParts() {
 function permissionsTable(all) {
   return table('Permissions', [
     ...columns('user', 'vhost', 'configure', 'write', 'read'),
-    column('Change', '', (_, { user, vhost }) =>
+    column('Actions', '', (_, { user, vhost }) =>
       deletion(`permissions of ${user} in ${vhost}`, () => path`permissions/${vhost}/${user}`)),
   ], all);
 }
@@ -53,12 +53,12 @@ function permissionsForm() {
   return form('Set permissions', 'Save', [
     ['user', 'User', { required: true }],
     vhostField(),
-    ['configure', 'May declare and delete what matches', { value: '.*' }],
-    ['write', 'May write to', { value: '.*' }],
-    ['read', 'May read from', { value: '.*' }],
+    ['configure', 'Configure regexp', { value: '.*' }],
+    ['write', 'Write regexp', { value: '.*' }],
+    ['read', 'Read regexp', { value: '.*' }],
   ], async ({ user, vhost, ...patterns }) => {
     await put(path`permissions/${vhost}/${user}`, patterns);
-    return `${user} has permissions in ${vhost}`;
+    return `Permissions of ${user} in ${vhost} saved`;
   });
 }
 
@@ -66,7 +66,7 @@ function vhostsParts() {
   const vhosts = list('Virtual hosts', 'vhosts', [
     ...columns('name', 'description', 'default_queue_type'),
     number('Messages', 'messages'),
-    column('Change', 'protected_from_deletion', (isProtected, { name }) => (isProtected ? 'protected from deletion'
+    column('Actions', 'protected_from_deletion', (isProtected, { name }) => (isProtected ? 'protected from deletion'
       : deletion(`virtual host ${name} with all its queues and messages`, () => path`vhosts/${name}`))),
   ]);
   const add = form('Add a virtual host', 'Add', [
@@ -76,7 +76,7 @@ function vhostsParts() {
   ], async ({ name, ...vhost }) => {
     await put(path`vhosts/${name}`, vhost);
     await readVhosts();
-    return `${name} is there; users need permissions in it`;
+    return `Virtual host ${name} saved. Grant users permissions to access it.`;
   });
   return [vhosts, add];
 }
@@ -87,16 +87,16 @@ function policiesParts() {
   const lists = Object.entries(POLICIES).map(([kind, title]) =>
     live(title, () => get(kind), (all) => policiesTable(kind, all)));
   const set = form('Set a policy', 'Save', [
-    ['kind', 'Among', { choices: Object.entries(POLICIES) }],
+    ['kind', 'Policy type', { choices: Object.entries(POLICIES) }],
     vhostField(),
     ['name', 'Name', { required: true }],
-    ['pattern', 'For names that match', { required: true, placeholder: '^orders\\.' }],
-    ['apply-to', 'Of', { choices: ['all', 'queues', 'classic_queues', 'quorum_queues', 'exchanges'] }],
+    ['pattern', 'Pattern', { required: true, placeholder: '^orders\\.' }],
+    ['apply-to', 'Apply to', { choices: ['all', 'queues', 'classic_queues', 'quorum_queues', 'exchanges'] }],
     ['priority', 'Priority', { type: 'number', value: 0 }],
     ['definition', 'Definition (JSON)', { json: true, required: true, placeholder: '{"delivery-limit": 5}' }],
   ], async ({ kind, vhost, name, ...policy }) => {
     await put(`${kind}/${path`${vhost}/${name}`}`, policy);
-    return `${name} is in force`;
+    return `Policy ${name} saved`;
   });
   return [...lists, set];
 }
@@ -104,7 +104,7 @@ function policiesParts() {
 function policiesTable(kind, all) {
   return table(POLICIES[kind], [
     ...columns('name', 'vhost', 'pattern', 'apply-to', 'priority', 'definition'),
-    column('Change', 'origin', (origin, { vhost, name }) => (origin === 'file' ? 'read-only: from a policy file'
+    column('Actions', 'origin', (origin, { vhost, name }) => (origin === 'file' ? 'read-only (defined in a policy file)'
       : deletion(`policy ${name}`, () => `${kind}/${path`${vhost}/${name}`}`))),
   ], all);
 }
@@ -117,13 +117,13 @@ function limitsParts() {
   const lists = Object.keys(LIMITED).map((kind) =>
     live('Limits', () => get(`${kind}-limits`), (all) => limitsTable(kind, all)));
   const set = form('Set a limit', 'Save', [
-    ['kind', 'Of', { choices: Object.entries(LIMITED) }],
-    ['name', 'Its name', { required: true }],
+    ['kind', 'Apply to', { choices: Object.entries(LIMITED) }],
+    ['name', 'Name', { required: true }],
     ['limit', 'Limit', { choices: LIMITS }],
     ['value', 'Value', { type: 'number', required: true }],
   ], async ({ kind, name, limit, value }) => {
     await put(`${kind}-limits/${path`${name}/${limit}`}`, { value });
-    return `${limit} of ${name} is ${count(value)}`;
+    return `Limit ${limit} of ${name} set to ${count(value)}`;
   });
   return [...lists, set];
 }
@@ -135,7 +135,7 @@ function limitsTable(kind, all) {
     column(LIMITED[kind], 'name'),
     column('Limit', 'limit'),
     number('Value', 'value'),
-    column('Change', '', (_, { name, limit }) =>
+    column('Actions', '', (_, { name, limit }) =>
       deletion(`${limit} of ${name}`, () => `${kind}-limits/${path`${name}/${limit}`}`)),
   ], limits);
 }

@@ -8,7 +8,7 @@ const LOGIN_REFUSED = 'not_authorized';
 /** What the API does not do, and its reason. */
 export class Refusal extends Error {
   constructor(status, answer) {
-    const reason = answer?.reason ?? `The answer has the HTTP status ${status}`;
+    const reason = answer?.reason ?? `The request failed with HTTP status ${status}`;
     super(typeof reason === 'string' ? reason : JSON.stringify(reason));
     this.status = status;
     this.kind = answer?.error;
@@ -43,7 +43,7 @@ export function path(words, ...names) {
 function segment(name) {
   if (name === '.' || name === '..') {
     // Browsers take these for steps between folders, however they are written.
-    throw new Refusal(0, { reason: `A browser cannot ask for the name "${name}"; sluicectl can` });
+    throw new Refusal(0, { reason: `Browsers cannot use the name "${name}" in a URL; use sluicectl instead` });
   }
   // The default exchange has no name, but a path needs one.
   return name === '' ? 'amq.default' : encodeURIComponent(name);

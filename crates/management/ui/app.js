@@ -47,7 +47,7 @@ function pageAt(address) {
     const [listPage, objectPage] = PAGES.get(kind);
     return names.length > 0 ? objectPage(...names) : listPage();
   } catch (error) {
-    return { title: error instanceof Refusal ? error.message : 'There is no such page', parts: [] };
+    return { title: error instanceof Refusal ? error.message : 'Page not found', parts: [] };
   }
 }
 
@@ -88,7 +88,7 @@ async function enter(identified) {
     if (!(error instanceof Refusal)) {
       throw error;
     }
-    askForLogin(error.isOfLogin ? 'User or password are wrong' : error.message);
+    askForLogin(error.isOfLogin ? 'Wrong user name or password' : error.message);
   }
 }
 
@@ -103,7 +103,7 @@ document.getElementById('logout').addEventListener('click', () => {
   // What the user has seen goes as well.
   location.reload();
 });
-document.addEventListener('login-refused', () => askForLogin('The broker no longer takes this login'));
+document.addEventListener('login-refused', () => askForLogin('Your login is no longer valid. Log in again.'));
 document.addEventListener('changed', keepFresh);
 document.addEventListener('visibilitychange', () => document.hidden || pages.hidden || keepFresh());
 addEventListener('hashchange', () => pages.hidden || open());

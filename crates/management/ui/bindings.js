@@ -16,21 +16,21 @@ export function bindingsTable(caption, bindings) {
     ...columns('routing_key', 'arguments'),
     column('To', 'destination', (name, binding) => (binding.destination_type === 'queue'
       ? link(name, 'queues', binding.vhost, name) : exchangeLink(name, binding))),
-    column('Change', 'properties_key', unbind),
+    column('Actions', 'properties_key', unbind),
   ], bindings);
 }
 
 function unbind(name, binding) {
   const { source, routing_key: key, destination } = binding;
-  const which = `${destination} from ${source} with the key "${key}"`;
-  return source === '' ? 'always there'
+  const which = `${destination} from ${source} with routing key "${key}"`;
+  return source === '' ? 'default binding'
     : action('Unbind', `Unbind ${which}`, `Unbind ${which}?`, () => remove(bindingPath(binding) + path`/${name}`));
 }
 
 /** A form for a binding of which one end is known; it asks for the other. */
 export function bindForm(title, known) {
   const other = known.destination === undefined
-    ? [['destination_type', 'To', { choices: ['queue', 'exchange'] }], ['destination', 'Its name', { required: true }]]
+    ? [['destination_type', 'To', { choices: ['queue', 'exchange'] }], ['destination', 'Name', { required: true }]]
     : [['source', 'Exchange', { required: true }]];
   return form(title, 'Bind', [
     ...other,
@@ -38,6 +38,6 @@ export function bindForm(title, known) {
     ['arguments', 'Arguments (JSON)', { json: true, placeholder: '{"x-match": "all"}' }],
   ], async ({ routing_key, arguments: given, ...end }) => {
     await post(bindingPath({ ...known, ...end }), { routing_key, arguments: given });
-    return 'Bound';
+    return 'Binding added';
   });
 }

@@ -40,7 +40,7 @@ export function channelsPage() {
 export function connectionPage(name) {
   const own = path`connections/${name}`;
   const close = action('Close', `Close ${name}`,
-    `Close the connection ${name}? Its client will notice, and may come again.`, () => remove(own), '#/connections');
+    `Close the connection ${name}? The client may reconnect.`, () => remove(own), '#/connections');
   return {
     title: `Connection ${name}`,
     parts: [
@@ -61,13 +61,13 @@ async function readChannels(connection) {
     .sort((one, other) => isFree(one) - isFree(other)).slice(0, PUBLISHERS_MAX);
   // Only a publisher's own node knows what holds it.
   const whys = publishers.map(({ name, node }) => get(path`publishers/${name}/why`)
-    .catch(({ message }) => ({ name, state: 'unknown', text: `${message}; ask at ${node}`, reasons: [] })));
+    .catch(({ message }) => ({ name, state: 'unknown', text: `${message}; open the management UI on node ${node}`, reasons: [] })));
   return { channels, whys: await Promise.all(whys) };
 }
 
 function channelsWithWhy({ channels, whys }) {
   const held = whys.map((why) => element('div', { class: why.state === 'held' ? 'why held' : 'why' },
-    element('strong', {}, `Publisher ${why.name}: ${why.state}`),
+    element('strong', {}, `Publisher ${why.name}: ${why.state === 'held' ? 'blocked' : why.state}`),
     element('p', {}, why.text),
     element('ul', {}, why.reasons.map(({ text }) => element('li', {}, text)))));
   return [...held, table('Channels', CHANNEL_COLUMNS, channels)];
@@ -77,12 +77,12 @@ function details(connection) {
   return [
     facts({
       State: state(connection.state),
-      Since: time(connection.connected_at),
+      'Connected at': time(connection.connected_at),
       Received: bytes(connection.recv_oct),
       Sent: bytes(connection.send_oct),
       ...fields(connection, 'user', 'vhost', 'node', 'auth_mechanism', 'ssl', 'ssl_protocol', 'timeout', 'frame_max'),
     }),
-    element('h2', {}, 'What the client says of itself'),
+    element('h2', {}, 'Client properties'),
     facts(connection.client_properties),
   ];
 }

@@ -22,12 +22,12 @@ export function exchangesPage() {
     ['name', 'Name', { required: true }],
     ['type', 'Type', { choices: TYPES }],
     ['durable', 'Durable', { type: 'checkbox', checked: true }],
-    ['auto_delete', 'Deleted with its last binding', { type: 'checkbox' }],
+    ['auto_delete', 'Auto delete (after the last binding is removed)', { type: 'checkbox' }],
     ['internal', 'Internal', { type: 'checkbox' }],
     ['arguments', 'Arguments (JSON)', { json: true, placeholder: '{"alternate-exchange": "unrouted"}' }],
   ], async ({ vhost, name, ...declaration }) => {
     await put(path`exchanges/${vhost}/${name}`, declaration);
-    return link(`${name} is declared`, 'exchanges', vhost, name);
+    return link(`Exchange ${name} declared`, 'exchanges', vhost, name);
   });
   return { title: 'Exchanges', parts: [exchanges, declare] };
 }
@@ -36,10 +36,10 @@ export function exchangePage(vhost, name) {
   const own = path`exchanges/${vhost}/${name}`;
   const bindings = (end, caption) =>
     live(caption, () => get(`${own}/bindings/${end}`), (found) => bindingsTable(caption, found));
-  const changes = name === '' ? ['It is bound to every queue by its name, and stays as it is.'] : [
-    bindings('source', 'Bindings from it'),
-    bindings('destination', 'Bindings to it'),
-    bindForm('Bind a queue or an exchange to it', { vhost, source: name }),
+  const changes = name === '' ? ['The default exchange is bound to every queue by name and cannot be changed.'] : [
+    bindings('source', 'Bindings from this exchange'),
+    bindings('destination', 'Bindings to this exchange'),
+    bindForm('Add a binding from this exchange', { vhost, source: name }),
     action('Delete', `Delete exchange ${name}`,
       `Delete the exchange "${name}" in "${vhost}" with all its bindings?`, () => remove(own), '#/exchanges'),
   ];
@@ -56,12 +56,12 @@ export function exchangePage(vhost, name) {
 }
 
 function routeForm(own) {
-  return form('Where would a message go?', 'Ask', [
+  return form('Test routing', 'Test', [
     ['routing_key', 'Routing key'],
     ['headers', 'Headers (JSON)', { json: true }],
   ], async (message) => {
     const { queues } = await post(`${own}/route`, message);
-    return queues.length === 0 ? 'To no queue'
+    return queues.length === 0 ? 'The message would not be routed to any queue'
       : element('ul', {}, queues.map(({ queue, why }) => element('li', {}, `${queue}: ${why}`)));
   });
 }

@@ -22,12 +22,12 @@ function totals({ object_totals: objects, queue_totals: messages, message_stats:
     facts({
       Cluster: broker.cluster_name,
       Version: `${broker.product_name} ${broker.product_version}`,
-      'Speaks as': `RabbitMQ ${broker.rabbitmq_version}`,
+      'Compatible with': `RabbitMQ ${broker.rabbitmq_version}`,
     }),
     facts({
       Ready: count(messages.messages_ready ?? 0),
       Unacknowledged: count(messages.messages_unacknowledged ?? 0),
-      'All messages': count(messages.messages ?? 0),
+      'Total messages': count(messages.messages ?? 0),
       ...fields(objects, 'queues', 'consumers', 'connections', 'channels', 'exchanges'),
     }),
     element('h2', {}, 'Message rates'),
@@ -52,7 +52,7 @@ function chart(rates) {
     return `${x.toFixed(1)},${(HEIGHT - (sample[line] / top) * HEIGHT).toFixed(1)}`;
   }).join(' ');
   const names = Object.keys(rates);
-  const label = `Rates while these pages were open, up to ${rate(top)}`;
+  const label = `Rates sampled while this page was open; scale up to ${rate(top)}`;
   return element('figure', {},
     shape('svg', {
       viewBox: `0 -2 ${WIDTH} ${HEIGHT + 4}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': label,
@@ -66,16 +66,16 @@ function nodes(all) {
     column('Name', 'name'),
     column('State', 'running', nodeState),
     column('Memory', 'mem_used', (used, { mem_limit: limit }) => element('span', {},
-      element('meter', { max: limit ?? 1, value: used ?? 0, 'aria-label': 'share of the limit' }),
+      element('meter', { max: limit ?? 1, value: used ?? 0, 'aria-label': 'Memory used, relative to the limit' }),
       ` ${bytes(used)} of ${bytes(limit)}`)),
     column('Disk free', 'disk_free', (free, node) => `${bytes(free)}, alarm below ${bytes(node.disk_free_limit)}`),
-    column('Files', 'fd_used', (used, node) => `${count(used)} of ${count(node.fd_total)}`),
-    column('Up for', 'uptime', duration),
+    column('File descriptors', 'fd_used', (used, node) => `${count(used)} of ${count(node.fd_total)}`),
+    column('Uptime', 'uptime', duration),
   ], all);
 }
 
 function nodeState(isRunning, node) {
-  const alarms = [!isRunning && 'not running', node.mem_alarm && 'memory alarm: publishers wait',
-    node.disk_free_alarm && 'disk alarm: publishers wait'].filter(Boolean);
+  const alarms = [!isRunning && 'not running', node.mem_alarm && 'memory alarm: publishers blocked',
+    node.disk_free_alarm && 'disk alarm: publishers blocked'].filter(Boolean);
   return alarms.length > 0 ? element('strong', { class: 'bad' }, alarms.join(', ')) : 'running, no alarms';
 }

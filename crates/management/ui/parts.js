@@ -133,7 +133,7 @@ function valueOf(label, { type, json }, input) {
   try {
     return input.value.trim() === '' ? undefined : JSON.parse(input.value);
   } catch (error) {
-    throw new Refusal(0, { reason: `${label}: this is not JSON (${error.message})` });
+    throw new Refusal(0, { reason: `${label}: invalid JSON (${error.message})` });
   }
 }
 

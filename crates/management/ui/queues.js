@@ -25,14 +25,14 @@ export function queuesPage() {
     vhostField(),
     ['name', 'Name', { required: true }],
     ['type', 'Type', {
-      choices: [['quorum', 'quorum: outlives crashes and lost nodes'], ['classic', 'classic: on one node']],
+      choices: [['quorum', 'quorum: survives crashes and node failures'], ['classic', 'classic: on one node']],
     }],
     ['durable', 'Durable', { type: 'checkbox', checked: true }],
-    ['auto_delete', 'Deleted with its last consumer', { type: 'checkbox' }],
+    ['auto_delete', 'Auto delete (after the last consumer is gone)', { type: 'checkbox' }],
     ['given', 'Arguments (JSON)', { json: true, placeholder: '{"x-delivery-limit": 5}' }],
   ], async ({ vhost, name, type, given, ...declaration }) => {
     await put(path`queues/${vhost}/${name}`, { ...declaration, arguments: { 'x-queue-type': type, ...given } });
-    return link(`${name} is declared`, 'queues', vhost, name);
+    return link(`Queue ${name} declared`, 'queues', vhost, name);
   });
   return { title: 'Queues', parts: [queues, declare] };
 }
@@ -43,15 +43,15 @@ export function queuePage(vhost, name) {
   return {
     title: `Queue ${name} in ${vhost}`,
     parts: [
-      live('What limits it', () => get(`${own}/why`), why),
+      live('Diagnosis', () => get(`${own}/why`), why),
       live('Queue', () => get(own), details),
       publishForm(vhost, '', name),
       peekForm(own),
       getForm(own),
       moveForm(own),
       redriveForm(own),
-      bindForm('Bind it to an exchange', { vhost, destination_type: 'queue', destination: name }),
-      action('Purge', `Purge queue ${name}`, `Throw away all ready messages of ${where}?`,
+      bindForm('Add a binding to this queue', { vhost, destination_type: 'queue', destination: name }),
+      action('Purge', `Purge queue ${name}`, `Delete all ready messages from ${where}?`,
         () => remove(`${own}/contents`)),
       action('Delete', `Delete queue ${name}`, `Delete ${where} with all its messages?`, () => remove(own), '#/queues'),
       live('Bindings', () => get(`${own}/bindings`), (found) => bindingsTable('Bindings', found)),
@@ -66,7 +66,7 @@ const FINE = ['idle', 'unused', 'keeping_up', 'consumers_have_room'];
 
 function why({ verdict, text, next }) {
   return element('div', { class: FINE.includes(verdict) ? 'why' : 'why held' },
-    element('strong', {}, text), next && element('p', {}, `What to do: ${next}`));
+    element('strong', {}, text), next && element('p', {}, `Next step: ${next}`));
 }
 
 function details(queue) {
@@ -94,7 +94,7 @@ function details(queue) {
       column('Connection', 'channel_details.connection_name', (name) => link(name, 'connections', name)),
       ...columns('active', 'ack_required'),
       number('Prefetch', 'prefetch_count'),
-      number('May keep a message for', 'consumer_timeout', duration),
+      number('Consumer timeout', 'consumer_timeout', duration),
     ], queue.consumer_details),
   ];
 }
@@ -104,9 +104,9 @@ function settings({ settings: all }) {
   const isDefault = ({ origin }) => origin === 'default';
   const held = all.filter((setting) => !isDefault(setting) || setting.value !== null);
   held.sort((one, other) => isDefault(one) - isDefault(other));
-  return table('Settings in force',
-    [column('Setting', 'key'), column('Value', 'value'), column('Whose word it is', 'origin')], held);
+  return table('Effective settings',
+    [column('Setting', 'key'), column('Value', 'value'), column('Source', 'origin')], held);
 }
 
 const incidents = ({ items }) =>
-  table('Incidents', [column('When', 'time', time), column('What', 'kind'), column('More', 'text')], items);
+  table('Incidents', [column('Time', 'time', time), column('Kind', 'kind'), column('Details', 'text')], items);

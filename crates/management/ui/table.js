@@ -114,7 +114,7 @@ function pager({ page, page_count: pages, filtered_count: found, total_count: al
   const step = (caption, to) =>
     element('button', { type: 'button', disabled: to < 1 || to > pages, onclick: () => turnTo(to) }, caption);
   return element('p', { class: 'tools' }, step('Previous', page - 1), step('Next', page + 1),
-    `Page ${count(page)} of ${count(Math.max(pages, 1))}, ${count(found)} of ${count(all)} match`);
+    `Page ${count(page)} of ${count(Math.max(pages, 1))}, matching items: ${count(found)} of ${count(all)}`);
 }
 
 /** The pause after a key before the broker is asked. */

@@ -197,7 +197,7 @@ fn taking(channels: &[ChannelView], names: &QueueNames, scope: &Scope, out: &mut
 
 fn ways(channels: &[ChannelView], names: &QueueNames, scope: &Scope, out: &mut Exposition) {
     let name = format!("{}queue_messages_published_total", scope.prefix());
-    let help = "Messages that came in through an exchange from a channel.";
+    let help = "Messages published to the queue through an exchange on a channel.";
     for view in channels {
         let (channel, vhost) = (view.name(), view.connection().vhost().to_string());
         for sent in view.sent() {
@@ -225,7 +225,7 @@ fn standing(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposi
     scope.write(out, Gauge, "channel_consumers", help, channels, |c| {
         c.consumers
     });
-    let help = "Deliveries that wait for an acknowledgement.";
+    let help = "Messages delivered but not yet acknowledged.";
     scope.write(
         out,
         Gauge,
@@ -234,7 +234,7 @@ fn standing(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposi
         channels,
         |c| c.unacked,
     );
-    let help = "Publishes that wait for a confirm.";
+    let help = "Messages published but not yet confirmed.";
     scope.write(
         out,
         Gauge,
@@ -243,7 +243,7 @@ fn standing(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposi
         channels,
         |c| c.unconfirmed,
     );
-    let help = "Publishes that wait for a commit.";
+    let help = "Messages published in a transaction that is not yet committed.";
     scope.write(
         out,
         Gauge,
@@ -252,11 +252,11 @@ fn standing(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposi
         channels,
         |c| c.uncommitted,
     );
-    let help = "Prefetch of consumers to come.";
+    let help = "Prefetch count for new consumers.";
     scope.write(out, Gauge, "consumer_prefetch", help, channels, |c| {
         c.prefetch
     });
-    let help = "Prefetch of the whole channel, which does not exist here.";
+    let help = "Always 0: global (per-channel) prefetch is not supported.";
     scope.write(out, Gauge, "channel_prefetch", help, channels, |_| 0);
 }
 
@@ -300,15 +300,15 @@ fn write_published(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
 }
 
 fn write_taken(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
-    let help = "Messages got with acknowledgement.";
+    let help = "Messages fetched with basic.get in manual acknowledgement mode.";
     scope.write(out, Counter, "channel_get_ack_total", help, channels, |c| {
         c.traffic.get
     });
-    let help = "Messages got without acknowledgement.";
+    let help = "Messages fetched with basic.get in automatic acknowledgement mode.";
     scope.write(out, Counter, "channel_get_total", help, channels, |c| {
         c.traffic.get_no_ack
     });
-    let help = "Times that there was nothing to get.";
+    let help = "Number of basic.get calls that found the queue empty.";
     scope.write(
         out,
         Counter,
@@ -317,7 +317,7 @@ fn write_taken(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
         channels,
         |c| c.traffic.get_empty,
     );
-    let help = "Messages delivered with acknowledgement.";
+    let help = "Messages delivered to consumers in manual acknowledgement mode.";
     scope.write(
         out,
         Counter,
@@ -326,7 +326,7 @@ fn write_taken(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
         channels,
         |c| c.traffic.deliver,
     );
-    let help = "Messages delivered without acknowledgement.";
+    let help = "Messages delivered to consumers in automatic acknowledgement mode.";
     scope.write(
         out,
         Counter,
@@ -335,7 +335,7 @@ fn write_taken(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
         channels,
         |c| c.traffic.deliver_no_ack,
     );
-    let help = "Messages handed out once more.";
+    let help = "Messages redelivered.";
     scope.write(
         out,
         Counter,
@@ -370,7 +370,7 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
     scope.write(out, Gauge, "connection_channels", help, &connections, |c| {
         c.channels
     });
-    let help = "Octets that wait to be written.";
+    let help = "Bytes waiting to be sent.";
     scope.write(
         out,
         Gauge,
@@ -393,19 +393,19 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
     let mut count = |name: &str, help: &str, of: fn(&Octets) -> u64| {
         scope.write(out, Counter, name, help, counted, |c| of(&c.octets));
     };
-    let help = "Octets read from clients.";
+    let help = "Bytes received from clients.";
     count("connection_incoming_bytes_total", help, |octets| {
         octets.received
     });
-    let help = "Octets written to clients.";
+    let help = "Bytes sent to clients.";
     count("connection_outgoing_bytes_total", help, |octets| {
         octets.sent
     });
-    let help = "Reads from clients.";
+    let help = "Socket reads on client connections.";
     count("connection_incoming_packets_total", help, |octets| {
         octets.reads
     });
-    let help = "Writes to clients.";
+    let help = "Socket writes on client connections.";
     count("connection_outgoing_packets_total", help, |octets| {
         octets.writes
     });

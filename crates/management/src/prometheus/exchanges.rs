@@ -91,11 +91,11 @@ fn publishes(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposit
     let confirmed = ("exchange_messages_confirmed_total", "Messages confirmed.");
     let returned = (
         "exchange_messages_unroutable_returned_total",
-        "Mandatory messages that no queue took.",
+        "Unroutable mandatory messages returned to publishers.",
     );
     let dropped = (
         "exchange_messages_unroutable_dropped_total",
-        "Other messages that no queue took.",
+        "Unroutable messages dropped.",
     );
     if !scope.is_sum() {
         let mut write = |(name, help), of: fn(&Exchange) -> u64| {
@@ -124,7 +124,7 @@ fn publishes(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposit
 
 fn ways(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposition) {
     let name = format!("{}queue_exchange_messages_published_total", scope.prefix());
-    let help = "Copies of messages that went from exchanges to queues.";
+    let help = "Messages routed from exchanges to queues, counted once per queue.";
     if scope.is_sum() {
         let (_, past) = api.broker().traffic_of_deleted_exchanges();
         let routed: u64 = exchanges.iter().map(|exchange| exchange.routed).sum();

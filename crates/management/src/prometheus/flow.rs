@@ -18,40 +18,43 @@ type Family = (&'static str, &'static str, Kind, fn(&QueueFlow) -> f64);
 const FAMILIES: [Family; 8] = [
     (
         "overfull",
-        "1 while the queue holds its publishers since it is above its capacity.",
+        "1 while the queue is over its capacity and blocks its publishers.",
         Gauge,
         |flow| f64::from(u8::from(flow.overfull_since_ms.is_some())),
     ),
     (
         "overfull_total",
-        "Times that the queue became overfull.",
+        "Number of times the queue exceeded its capacity.",
         Counter,
         |flow| flow.overfull_total as f64,
     ),
     (
         "overfull_seconds_total",
-        "Seconds that the queue was overfull.",
+        "Seconds the queue has spent over its capacity.",
         Counter,
         |flow| flow.overfull_ms_total as f64 / MS_PER_S,
     ),
     (
         "held_channels",
-        "Channels that the queue holds.",
+        "Channels blocked by the queue.",
         Gauge,
         |flow| flow.held_channels.len() as f64,
     ),
     (
         "parked_messages",
-        "Messages that wait for the queue with their publishers.",
+        "Messages from blocked publishers waiting to enter the queue.",
         Gauge,
         |flow| flow.parked_messages as f64,
     ),
-    ("parked_bytes", "Their bytes.", Gauge, |flow| {
-        flow.parked_bytes as f64
-    }),
+    (
+        "parked_bytes",
+        "Bytes of messages from blocked publishers waiting to enter the queue.",
+        Gauge,
+        |flow| flow.parked_bytes as f64,
+    ),
     (
         "resident_bytes",
-        "Bytes of the queue's messages in memory, with their places in the queue.",
+        "Bytes of the queue's messages in memory, including their index entries.",
         Gauge,
         |flow| flow.resident_bytes as f64,
     ),
@@ -121,28 +124,29 @@ pub(super) fn write_meters(api: &Api, out: &mut Exposition) {
             view.used,
         );
         if let Some(limit) = view.limit {
-            let help = "Bytes at which publishers wait.";
+            let help = "Message memory in bytes at which publishers are blocked.";
             out.add(Gauge, "sluicemq_memory_limit_bytes", help, &labels, limit);
         }
         if let Some(mark) = view.high_water {
             let name = "sluicemq_memory_high_water_bytes";
-            let help = "Bytes above which nothing more is kept in memory.";
+            let help = "Message memory in bytes above which messages are paged out to disk.";
             out.add(Gauge, name, help, &labels, mark);
         }
     }
     for (vhost, view) in memory.vhosts {
         let labels = [("vhost", vhost.as_str())];
         let name = "sluicemq_vhost_memory_used_bytes";
-        let help = "Bytes in memory of messages that wait in the vhost's queues.";
+        let help = "Bytes in memory of messages waiting in the vhost's queues.";
         out.add(Gauge, name, help, &labels, view.used);
         if let Some(limit) = view.limit {
             let name = "sluicemq_vhost_memory_limit_bytes";
-            let help = "Bytes at which the vhost's publishers wait.";
+            let help = "Message memory in bytes at which the vhost's publishers are blocked.";
             out.add(Gauge, name, help, &labels, limit);
         }
         if let Some(mark) = view.high_water {
             let name = "sluicemq_vhost_memory_high_water_bytes";
-            let help = "Bytes above which the vhost's messages leave memory for the disk.";
+            let help =
+                "Message memory in bytes above which the vhost's messages are paged out to disk.";
             out.add(Gauge, name, help, &labels, mark);
         }
     }

@@ -25,7 +25,7 @@ pub(super) fn write(api: &Api, endpoint: &str, out: &mut Exposition) {
     out.add(
         Kind::Untyped,
         "rabbitmq_identity_info",
-        "Node and cluster.",
+        "Node and cluster identity.",
         &[
             ("rabbitmq_node", api.node()),
             ("rabbitmq_cluster", &cluster),

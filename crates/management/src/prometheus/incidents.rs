@@ -16,25 +16,25 @@ const FIGURES: [Figure; 4] = [
     (
         Gauge,
         "messages_delayed",
-        "Returned messages that are held back.",
+        "Requeued messages waiting for a delayed retry.",
         |view| view.counts.delayed,
     ),
     (
         Gauge,
         "messages_dead_lettering",
-        "Dead messages that wait for the confirms of their targets.",
+        "Dead-lettered messages not yet confirmed by their target queues.",
         |view| view.counts.dead_lettering,
     ),
     (
         Gauge,
         "dead_letters_held",
-        "Queues whose dead letters cannot go.",
+        "Queues whose dead letters cannot be delivered.",
         |view| u64::from(view.dead_letters_held.is_some()),
     ),
     (
         Counter,
         "late_settles_total",
-        "Settlements of deliveries that nobody held any more.",
+        "Acknowledgements and rejections of deliveries that were no longer outstanding.",
         |view| view.counts.late_settles,
     ),
 ];
@@ -71,7 +71,7 @@ fn write_deaths(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         return;
     }
     let name = "sluicemq_queue_deaths_total";
-    let help = "Messages that died, by reason and by what became of them.";
+    let help = "Messages dead-lettered or dropped, by reason and outcome.";
     for view in views {
         let fates = [
             ("dead-lettered", &view.deaths.dead_lettered),

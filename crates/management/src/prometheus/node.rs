@@ -30,7 +30,7 @@ pub(super) fn write_coarse(api: &Api, prefix: &str, out: &mut Exposition) {
         &[],
         process.open_files,
     );
-    let help = "Resident bytes of memory.";
+    let help = "Resident memory in bytes.";
     out.add(
         Gauge,
         &name("process_resident_memory_bytes"),
@@ -38,7 +38,7 @@ pub(super) fn write_coarse(api: &Api, prefix: &str, out: &mut Exposition) {
         &[],
         process.resident_bytes,
     );
-    let help = "Free bytes where the data lies.";
+    let help = "Free disk space for the data directory, in bytes.";
     out.add(
         Gauge,
         &name("disk_space_available_bytes"),
@@ -46,7 +46,7 @@ pub(super) fn write_coarse(api: &Api, prefix: &str, out: &mut Exposition) {
         &[],
         process.disk_free_bytes,
     );
-    let help = "Threads; the name is that of RabbitMQ's runtime.";
+    let help = "Number of threads (named for compatibility with RabbitMQ).";
     out.add(
         Gauge,
         &name("erlang_processes_used"),
@@ -59,7 +59,7 @@ pub(super) fn write_coarse(api: &Api, prefix: &str, out: &mut Exposition) {
 pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
     let process = Process::look(&api.options().data_dir);
     let name = |rest: &str| format!("rabbitmq_{prefix}{rest}");
-    let help = "Most file descriptors.";
+    let help = "File descriptor limit.";
     out.add(
         Gauge,
         &name("process_max_fds"),
@@ -77,7 +77,7 @@ pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
         &[],
         memory_limit_bytes,
     );
-    let help = "Free bytes of disk below which publishers are blocked.";
+    let help = "Free disk space in bytes below which publishers are blocked.";
     let disk_limit_bytes = alarms.disk_free_limit;
     out.add(
         Gauge,
@@ -86,7 +86,7 @@ pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
         &[],
         disk_limit_bytes,
     );
-    let help = "Most threads; the name is that of RabbitMQ's runtime.";
+    let help = "Thread limit (named for compatibility with RabbitMQ).";
     out.add(
         Gauge,
         &name("erlang_processes_limit"),
@@ -94,7 +94,7 @@ pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
         &[],
         process.threads_max,
     );
-    let help = "Seconds since the start; the name is that of RabbitMQ's runtime.";
+    let help = "Node uptime in seconds (named for compatibility with RabbitMQ).";
     let uptime_s = api.uptime_ms() as f64 / MS_PER_S;
     out.add(Gauge, &name("erlang_uptime_seconds"), help, &[], uptime_s);
     let help = "Other nodes of the cluster that cannot be reached.";
@@ -109,7 +109,7 @@ pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
 
 fn write_alarms(api: &Api, out: &mut Exposition) {
     let alarms = api.broker().alarms();
-    let help = "Whether publishers are blocked for want of memory.";
+    let help = "1 while a memory alarm blocks publishers.";
     out.add(
         Untyped,
         "rabbitmq_alarms_memory_used_watermark",
@@ -117,7 +117,7 @@ fn write_alarms(api: &Api, out: &mut Exposition) {
         &[],
         u64::from(alarms.memory),
     );
-    let help = "Whether publishers are blocked for want of disk.";
+    let help = "1 while a disk alarm blocks publishers.";
     out.add(
         Untyped,
         "rabbitmq_alarms_free_disk_space_watermark",
@@ -139,11 +139,11 @@ pub(super) fn write_logins(api: &Api, prefix: &str, out: &mut Exposition) {
             out.add(Counter, &name(rest), help, &labels, count);
         };
         add("auth_attempts_total", "Logins.", succeeded + failed);
-        let help = "Logins that were let in.";
+        let help = "Successful authentication attempts.";
         add("auth_attempts_succeeded_total", help, succeeded);
         add(
             "auth_attempts_failed_total",
-            "Logins that were refused.",
+            "Failed authentication attempts.",
             failed,
         );
     }
@@ -153,7 +153,13 @@ pub(super) fn write_logins(api: &Api, prefix: &str, out: &mut Exposition) {
 pub(super) fn write_memory(api: &Api, out: &mut Exposition) {
     for (part, bytes) in memory_parts(api) {
         let name = format!("rabbitmq_memory_{}_bytes", metric_name(&part));
-        out.add(Gauge, &name, "Bytes of this part.", &[], bytes);
+        out.add(
+            Gauge,
+            &name,
+            "Bytes of memory used by this category.",
+            &[],
+            bytes,
+        );
     }
 }
 

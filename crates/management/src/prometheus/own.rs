@@ -37,7 +37,7 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
         oldest.iter().map(age).collect()
     };
     let name = "sluicemq_queue_oldest_message_age_seconds";
-    let help = "Seconds that the oldest message has been in its queue at least.";
+    let help = "Lower bound of the oldest message's age, in seconds.";
     if scope.is_sum() {
         let longest = ages.values().copied().fold(0.0, f64::max);
         out.add(Gauge, name, help, &[], longest);
@@ -66,22 +66,22 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
     let gauges = [
         (
             "parked_memory_bytes",
-            "Bytes in memory that wait with their publishers.",
+            "Bytes in memory of waiting messages from blocked publishers.",
             memory_bytes,
         ),
         (
             "parked_disk_bytes",
-            "Bytes on disk that wait with their publishers.",
+            "Bytes on disk of waiting messages from blocked publishers.",
             disk_bytes,
         ),
         (
             "held_channels",
-            "Channels that are held.",
+            "Blocked channels.",
             broker.held_channels().len() as u64,
         ),
         (
             "unread_connections",
-            "Connections that are not read since their channels wait.",
+            "Connections on which reading is paused because their channels are blocked.",
             broker.unread_connections(),
         ),
     ];
@@ -92,17 +92,18 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
     let counters = [
         (
             "flow_frames_total",
-            "Frames channel.flow that were sent.",
+            "Number of channel.flow frames sent.",
             counts.flow_frames,
         ),
         (
             "readings_stopped_total",
-            "Times that a connection was not read since too much of it waited.",
+            "Number of times reading from a connection was paused because too much of its \
+             data was waiting.",
             counts.readings_stopped,
         ),
         (
             "internal_overshoot_bytes_total",
-            "Bytes that dead letters went beyond capacities.",
+            "Bytes by which dead letters exceeded queue capacities.",
             counts.internal_overshoot_bytes,
         ),
     ];
@@ -116,7 +117,7 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
     ];
     for (cause, value) in causes {
         let name = "sluicemq_flow_holds_total";
-        let help = "Times that something began to hold a channel.";
+        let help = "Number of times a channel was blocked, by cause.";
         out.add(Counter, name, help, &[("cause", cause)], value);
     }
     let refusals = [
@@ -125,12 +126,13 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
     ];
     for (cause, value) in refusals {
         let name = "sluicemq_flow_refused_total";
-        let help = "Messages refused since they waited too long, or found no room to wait in.";
+        let help = "Messages from blocked publishers rejected because they timed out or the \
+             waiting buffer was full.";
         out.add(Counter, name, help, &[("cause", cause)], value);
     }
     for (product, value) in broker.flow_ignored_by_product() {
         let name = "sluicemq_flow_ignored_total";
-        let help = "Clients that did not pause when they were asked to.";
+        let help = "Clients that ignored flow control.";
         out.add(Counter, name, help, &[("product", &product)], value);
     }
 }

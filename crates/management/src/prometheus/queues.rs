@@ -63,7 +63,7 @@ fn heads(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         .filter(|view| view.record.kind == QueueKind::Classic && view.counts.messages() > 0);
     for view in classic {
         if let Some(timestamp) = api.broker().head_timestamp(view.record.id) {
-            let help = "The publisher's timestamp of the first message.";
+            let help = "Timestamp property of the first message in the queue.";
             view.with_labels(|labels| out.add(Gauge, &name, help, labels, timestamp));
         }
     }
@@ -92,7 +92,7 @@ fn coarse(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         out,
         Gauge,
         "queue_messages_ready",
-        "Messages that wait for consumers.",
+        "Messages ready for delivery.",
         views,
         |v| v.counts.ready,
     );
@@ -100,13 +100,18 @@ fn coarse(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         out,
         Gauge,
         "queue_messages_unacked",
-        "Messages that are handed out.",
+        "Messages delivered but not yet acknowledged.",
         views,
         |v| v.counts.unacked,
     );
-    scope.write(out, Gauge, "queue_messages", "All messages.", views, |v| {
-        v.counts.messages()
-    });
+    scope.write(
+        out,
+        Gauge,
+        "queue_messages",
+        "Total number of messages in the queue.",
+        views,
+        |v| v.counts.messages(),
+    );
 }
 
 fn consumers(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
@@ -128,7 +133,7 @@ fn figures(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         out,
         Gauge,
         "queue_messages_ready_bytes",
-        "Bytes that wait.",
+        "Bytes of ready messages.",
         views,
         |v| v.counts.ready_bytes,
     );
@@ -136,11 +141,11 @@ fn figures(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         out,
         Gauge,
         "queue_messages_unacked_bytes",
-        "Bytes handed out.",
+        "Bytes of unacknowledged messages.",
         views,
         |v| v.counts.unacked_bytes,
     );
-    let help = "Messages that outlive a restart.";
+    let help = "Messages that survive a restart.";
     scope.write(out, Gauge, "queue_messages_persistent", help, views, |v| {
         v.persistent().0
     });
@@ -148,15 +153,15 @@ fn figures(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         out,
         Gauge,
         "queue_messages_persistent_bytes",
-        "Their bytes.",
+        "Bytes of messages that survive a restart.",
         views,
         |v| v.persistent().1,
     );
-    let help = "Bytes of memory of the queue's own structures.";
+    let help = "Bytes of memory used by the queue's data structures.";
     scope.write(out, Gauge, "queue_process_memory_bytes", help, views, |v| {
         v.memory_bytes as u64
     });
-    let help = "1 while consumers could take more than there is.";
+    let help = "1 while the queue has consumers and no ready messages.";
     scope.write(out, Gauge, "queue_consumer_capacity", help, views, |v| {
         u64::from(v.counts.consumers > 0 && v.counts.ready == 0)
     });
@@ -175,21 +180,21 @@ fn deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Expositio
     let mut write = |name: &str, help: &str, of: fn(&QueueTraffic) -> u64| {
         scope.write_since(out, name, help, views, of(&past), |v| of(&v.traffic));
     };
-    let help = "Messages got with acknowledgement.";
+    let help = "Messages fetched with basic.get in manual acknowledgement mode.";
     write("queue_get_ack_total", help, |did| did.get);
-    let help = "Messages got without acknowledgement.";
+    let help = "Messages fetched with basic.get in automatic acknowledgement mode.";
     write("queue_get_total", help, |did| did.get_no_ack);
-    let help = "Times that there was nothing to get.";
+    let help = "Number of basic.get calls that found the queue empty.";
     write("queue_get_empty_total", help, |did| did.get_empty);
-    let help = "Messages delivered to consumers that acknowledge.";
+    let help = "Messages delivered to consumers in manual acknowledgement mode.";
     write("queue_messages_delivered_ack_total", help, |did| {
         did.deliver
     });
-    let help = "Messages delivered to consumers that do not acknowledge.";
+    let help = "Messages delivered to consumers in automatic acknowledgement mode.";
     write("queue_messages_delivered_total", help, |did| {
         did.deliver_no_ack
     });
-    let help = "Messages handed out once more.";
+    let help = "Messages redelivered.";
     write("queue_messages_redelivered_total", help, |did| {
         did.redeliver
     });
@@ -197,7 +202,7 @@ fn deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Expositio
     write("queue_messages_acked_total", help, |did| did.ack);
     // By queue it is told with the channel and the exchange that the messages came from.
     if scope.is_sum() {
-        let help = "Messages that came in.";
+        let help = "Messages published to queues.";
         write("queue_messages_published_total", help, |did| did.publish);
     }
 }
@@ -213,12 +218,6 @@ pub(super) fn write_info(api: &Api, scope: &Scope, out: &mut Exposition) {
             ("queue_type", record.kind.module_name()),
             ("membership", "leader"),
         ];
-        out.add(
-            Gauge,
-            &name,
-            "Type and standing of the queue.",
-            &labels,
-            1_u64,
-        );
+        out.add(Gauge, &name, "Queue type and membership.", &labels, 1_u64);
     }
 }

@@ -14,9 +14,9 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
         ("policy_files", &status.policies),
     ] {
         let name = |rest: &str| format!("sluicemq_{what}_{rest}");
-        let help = "Times that files were put into force.";
+        let help = "Number of times the files were loaded successfully.";
         out.add(Counter, &name("loads_total"), help, &[], files.loads);
-        let help = "Times that files were refused.";
+        let help = "Number of times the files failed to load.";
         out.add(
             Counter,
             &name("load_failures_total"),
@@ -24,7 +24,7 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
             &[],
             files.failures,
         );
-        let help = "Whether the files as they are are in force.";
+        let help = "1 if the current files are in effect, 0 if they failed to load.";
         out.add(
             Gauge,
             &name("in_force"),
@@ -33,7 +33,7 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
             u64::from(files.is_good()),
         );
     }
-    let help = "Keys whose new value counts at the next start only.";
+    let help = "Changed keys that take effect only after a restart.";
     out.add(
         Gauge,
         "sluicemq_configuration_restart_needed",

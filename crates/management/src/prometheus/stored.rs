@@ -22,7 +22,7 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
         .collect();
     out.add_histogram(
         "sluicemq_journal_sync_duration_seconds",
-        "How long the journal's writes took, each with its sync.",
+        "Duration of journal writes, including the sync, in seconds.",
         &[],
         &classes,
         times.syncs[SYNC_CLASSES_US.len()],
@@ -32,22 +32,22 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
     let gauges = [
         (
             "sluicemq_disk_journal_bytes",
-            "Bytes of the journal's files, free ones too.",
+            "Bytes of journal files, including those kept for reuse.",
             journal.bytes,
         ),
         (
             "sluicemq_disk_segments",
-            "Files of messages that outlived the journal.",
+            "Segment files, which store messages moved out of the journal.",
             stored.segments,
         ),
         (
             "sluicemq_disk_live_bytes",
-            "Bytes of messages that live in segments.",
+            "Bytes of live messages in segments.",
             stored.live_bytes,
         ),
         (
             "sluicemq_disk_dead_bytes",
-            "Bytes of messages that are gone and still take room in segments.",
+            "Bytes of removed messages that still take up space in segments.",
             stored.dead_bytes,
         ),
     ];
@@ -69,13 +69,13 @@ pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
             Some((view.record, log))
         })
         .collect();
-    let help = "Seconds of the journal's last sync, which every commit waits for.";
+    let help = "Duration of the last journal sync in seconds. Every commit waits for a sync.";
     if scope.is_sum() {
         let name = "rabbitmq_raft_max_commit_latency_seconds";
         out.add(Gauge, name, help, &[system], latency_s);
         let segments = logs.iter().map(|(_, log)| log.segments).max();
         let name = "rabbitmq_raft_max_num_segments";
-        let help = "Most segment files of a quorum queue.";
+        let help = "Highest number of segment files of any quorum queue.";
         out.add(Gauge, name, help, &[system], segments.unwrap_or(0));
         return;
     }
@@ -106,31 +106,31 @@ const FIGURES: [Figure; 6] = [
     (
         "term",
         Counter,
-        "Term of the log's leader; 0 where nobody ever has to be elected.",
+        "Current Raft term; 0 if the log needs no elections.",
         |log| log.term,
     ),
     (
         "last_written_index",
         Counter,
-        "Last entry of the log that the queue shares.",
+        "Last index of the shared Raft log that the queue uses.",
         |log| log.last_index,
     ),
     (
         "commit_index",
         Counter,
-        "Last entry of that log that is committed.",
+        "Last committed index of the queue's Raft log.",
         |log| log.applied_index,
     ),
     (
         "last_applied",
         Gauge,
-        "Last entry of that log that is applied.",
+        "Last applied index of the queue's Raft log.",
         |log| log.applied_index,
     ),
     (
         "snapshot_index",
         Counter,
-        "Last entry whose effects are in the queue's saved state.",
+        "Last log index included in the queue's checkpoint.",
         |log| log.saved_index,
     ),
     (

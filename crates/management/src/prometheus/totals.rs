@@ -98,7 +98,7 @@ pub(super) fn write_global(api: &Api, out: &mut Exposition) {
         ),
         (
             "messages_received_confirm_total",
-            "Messages published whose publishers want them confirmed.",
+            "Messages published with publisher confirms enabled.",
             traffic.to_confirm,
         ),
         (
@@ -134,7 +134,7 @@ pub(super) fn write_global(api: &Api, out: &mut Exposition) {
         write_kind(kind, &queues, out);
         write_deaths(api, kind, out);
     }
-    let help = "Copies of messages that went to queues.";
+    let help = "Messages routed to queues, counted once per queue.";
     out.add(
         Counter,
         "rabbitmq_global_messages_routed_total",
@@ -194,37 +194,37 @@ fn write_kind(kind: QueueKind, queues: &QueueTraffic, out: &mut Exposition) {
     let rows = [
         (
             "messages_delivered_total",
-            "Messages handed out.",
+            "Messages delivered to consumers or fetched with basic.get.",
             delivered,
         ),
         (
             "messages_delivered_consume_manual_ack_total",
-            "Messages delivered with acknowledgement.",
+            "Messages delivered to consumers in manual acknowledgement mode.",
             queues.deliver,
         ),
         (
             "messages_delivered_consume_auto_ack_total",
-            "Messages delivered without acknowledgement.",
+            "Messages delivered to consumers in automatic acknowledgement mode.",
             queues.deliver_no_ack,
         ),
         (
             "messages_delivered_get_manual_ack_total",
-            "Messages got with acknowledgement.",
+            "Messages fetched with basic.get in manual acknowledgement mode.",
             queues.get,
         ),
         (
             "messages_delivered_get_auto_ack_total",
-            "Messages got without acknowledgement.",
+            "Messages fetched with basic.get in automatic acknowledgement mode.",
             queues.get_no_ack,
         ),
         (
             "messages_get_empty_total",
-            "Times that there was nothing to get.",
+            "Number of basic.get calls that found the queue empty.",
             queues.get_empty,
         ),
         (
             "messages_redelivered_total",
-            "Messages handed out once more.",
+            "Messages redelivered.",
             queues.redeliver,
         ),
         (
@@ -247,9 +247,15 @@ fn write_kind(kind: QueueKind, queues: &QueueTraffic, out: &mut Exposition) {
 /// Reasons in the order of `DeathReason`.
 const REASONS: [(&str, &str); 4] = [
     ("rejected", "Messages that consumers rejected."),
-    ("expired", "Messages whose time was over."),
-    ("maxlen", "Messages that made room, or found none."),
-    ("delivery_limit", "Messages that were returned too often."),
+    ("expired", "Messages whose TTL expired."),
+    (
+        "maxlen",
+        "Messages removed or rejected because of a queue length limit.",
+    ),
+    (
+        "delivery_limit",
+        "Messages that exceeded the delivery limit.",
+    ),
 ];
 
 fn write_deaths(api: &Api, kind: QueueKind, out: &mut Exposition) {
@@ -282,7 +288,7 @@ fn write_deaths(api: &Api, kind: QueueKind, out: &mut Exposition) {
     }
     if kind == QueueKind::Quorum {
         let name = "rabbitmq_global_messages_dead_lettered_confirmed_total";
-        let help = "Dead letters that their targets confirmed.";
+        let help = "Dead-lettered messages confirmed by their target queues.";
         let labels = [queue_type, ("dead_letter_strategy", "at_least_once")];
         out.add(Counter, name, help, &labels, deaths.confirmed);
     }
@@ -315,7 +321,7 @@ pub(super) fn write_vhosts(api: &Api, scope: &Scope, out: &mut Exposition) {
     each_vhost(api, scope, |vhost| {
         let labels = [("vhost", vhost.name().as_str())];
         let name = "rabbitmq_cluster_vhost_status";
-        out.add(Gauge, name, "Whether the vhost is served.", &labels, 1_u64);
+        out.add(Gauge, name, "1 if the vhost is running.", &labels, 1_u64);
     });
 }
 
@@ -329,7 +335,7 @@ pub(super) fn write_exchange_bindings(api: &Api, scope: &Scope, out: &mut Exposi
                 ("type", record.kind.name()),
             ];
             let name = "rabbitmq_cluster_exchange_bindings";
-            let help = "Bindings that lead away from the exchange.";
+            let help = "Bindings that have the exchange as their source.";
             out.add(Gauge, name, help, &labels, exchange.outgoing_count());
         }
     });
@@ -345,7 +351,7 @@ pub(super) fn write_exchange_names(api: &Api, scope: &Scope, out: &mut Expositio
                 ("type", record.kind.name()),
             ];
             let name = "rabbitmq_cluster_exchange_name";
-            out.add(Gauge, name, "Exchanges that exist.", &labels, 1_u64);
+            out.add(Gauge, name, "Exchanges, by name.", &labels, 1_u64);
         }
     });
 }

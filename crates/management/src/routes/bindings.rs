@@ -212,8 +212,11 @@ async fn bind(
         form_encoded(destination.name()),
         encoded_segment(&properties_key)
     );
-    let location = HeaderValue::try_from(location)
-        .map_err(|error| ApiError::Broken(format!("the location of a binding: {error}")))?;
+    let location = HeaderValue::try_from(location).map_err(|error| {
+        ApiError::Broken(format!(
+            "failed to build the Location header of a binding: {error}"
+        ))
+    })?;
     Ok((StatusCode::CREATED, [(header::LOCATION, location)]).into_response())
 }
 

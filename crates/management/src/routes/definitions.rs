@@ -59,7 +59,7 @@ async fn export(
 /// a file of the name that the query asks for.
 // rabbitmq: etag and if-none-match; the parameter `download`
 fn exported(definitions: &Definitions, query: &ListQuery, asked: &HeaderMap) -> Result<Response> {
-    let broken = |why: String| ApiError::Broken(format!("an export of definitions: {why}"));
+    let broken = |why: String| ApiError::Broken(format!("failed to export definitions: {why}"));
     let json = serde_json::to_vec(definitions).map_err(|error| broken(error.to_string()))?;
     let mut hasher = DefaultHasher::new();
     json.hash(&mut hasher);
@@ -212,8 +212,9 @@ async fn apply(api: &Api, changes: Vec<MetadataChange>) -> Result<Response> {
             )
         });
         let names = names.collect::<Vec<_>>().join(",");
-        let names = HeaderValue::try_from(names)
-            .map_err(|error| ApiError::Broken(format!("the queues passed over: {error}")))?;
+        let names = HeaderValue::try_from(names).map_err(|error| {
+            ApiError::Broken(format!("failed to list the skipped queues: {error}"))
+        })?;
         response.headers_mut().insert(SKIPPED_HEADER, names);
     }
     Ok(response)

@@ -15,6 +15,7 @@ use super::{GET, Paths, resource};
 use crate::access::Caller;
 use crate::list::ListQuery;
 use crate::methods::get;
+use crate::plural::counted;
 use crate::state::Api;
 use crate::time::{iso8601, now_ms};
 
@@ -70,7 +71,10 @@ impl Listening {
                         event: "lost".into(),
                         time: iso8601(now_ms()),
                         vhost: None,
-                        about: format!("{count} events: this listener is too slow"),
+                        about: format!(
+                            "{} dropped: the client is reading too slowly",
+                            counted(count, "event")
+                        ),
                     });
                 }
             }

@@ -27,7 +27,7 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-const PRESENT: &str = "Of RabbitMQ's releases; this broker has no use for it";
+const PRESENT: &str = "Listed for compatibility with RabbitMQ; has no effect";
 
 /// Name, what it stands for, whether a release without it is no longer possible.
 // rabbitmq: feature flags that clients ask for
@@ -48,10 +48,10 @@ const FLAGS: [(&str, &str, bool); 33] = [
         "basic.get on empty queues is counted",
         true,
     ),
-    ("khepri_db", "The metadata is a replicated log", true),
+    ("khepri_db", "Metadata is stored in a replicated log", true),
     (
         "message_containers",
-        "Messages keep their properties as they came",
+        "Messages keep their original properties",
         true,
     ),
     (
@@ -67,7 +67,7 @@ const FLAGS: [(&str, &str, bool); 33] = [
     ),
     (
         "user_limits",
-        "Limits of connections and channels per user",
+        "Per-user connection and channel limits",
         true,
     ),
     (
@@ -94,10 +94,10 @@ const FLAGS: [(&str, &str, bool); 33] = [
     ("topic_binding_projection_v5", PRESENT, false),
     ("track_qq_members_uids", PRESENT, false),
     ("tracking_records_in_ets", PRESENT, true),
-    ("rabbitmq_4.0.0", "The level of RabbitMQ 4.0", true),
-    ("rabbitmq_4.1.0", "The level of RabbitMQ 4.1", true),
-    ("rabbitmq_4.2.0", "The level of RabbitMQ 4.2", true),
-    ("rabbitmq_4.3.0", "The level of RabbitMQ 4.3", false),
+    ("rabbitmq_4.0.0", "Compatibility with RabbitMQ 4.0", true),
+    ("rabbitmq_4.1.0", "Compatibility with RabbitMQ 4.1", true),
+    ("rabbitmq_4.2.0", "Compatibility with RabbitMQ 4.2", true),
+    ("rabbitmq_4.3.0", "Compatibility with RabbitMQ 4.3", false),
 ];
 
 fn flag((name, desc, is_required): (&str, &str, bool)) -> FeatureFlag {
@@ -131,12 +131,12 @@ const DEPRECATED: [(&str, &str, &str); 6] = [
     (
         "classic_queue_mirroring",
         "removed",
-        "Mirrors of classic queues: use quorum queues",
+        "Classic queue mirroring; use quorum queues instead",
     ),
     (
         "global_qos",
         "denied_by_default",
-        "Prefetch of a whole channel: it counts per consumer",
+        "Global (per-channel) prefetch; the limit applies per consumer instead",
     ),
     (
         "management_metrics_collection",

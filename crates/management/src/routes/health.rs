@@ -172,7 +172,7 @@ async fn cluster_size(State(api): State<Api>) -> Response {
     let up = nodes.iter().filter(|node| node.is_up).count();
     answer(match up == nodes.len() {
         true => Health::ok(),
-        false => Health::failed(format!("{up} of {} nodes can be reached", nodes.len())),
+        false => Health::failed(format!("reachable nodes: {up} of {}", nodes.len())),
     })
 }
 

@@ -30,6 +30,7 @@ use crate::list::ListQuery;
 use crate::methods::{get, post};
 use crate::neighbours::{self, Question};
 use crate::paths::exchange_name;
+use crate::plural::counted;
 use crate::segments::Path;
 use crate::show;
 use crate::state::Api;
@@ -108,24 +109,26 @@ async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
         if let Some((messages, at)) = api.broker().refused_publishes(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;
             shown.text.push_str(&format!(
-                "; it was full and has refused {messages} publishes, the last {seconds} s ago"
+                "; the queue was full and rejected {}, most recently {seconds} s ago",
+                counted(messages, "message")
             ));
             let figure = ("refused_publishes".to_owned(), json!(messages));
             shown.figures.extend([figure]);
         }
         if let Some((_, at)) = api.broker().unreadable_messages(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;
+            let counts = api.broker().queue_counts(record.id).unwrap_or_default();
             shown.text.push_str(&format!(
-                "; {} messages are set aside, and some could not be read from the disk {seconds} s ago: \
-                 `sluicemq check-data` tells what is damaged",
-                api.broker().queue_counts(record.id).unwrap_or_default().delayed
+                "; failed to read messages from disk {seconds} s ago, {} set aside for a \
+                 retry; stop the node and run `sluicemq check-data` to find the damage",
+                counted(counts.delayed, "message")
             ));
         }
         let view = api.broker().queue_view(&record);
         if let Some((why, _)) = view.and_then(|view| view.dead_letters_held) {
             shown
                 .text
-                .push_str(&format!("; its dead letters are held: {why}"));
+                .push_str(&format!("; its dead letters cannot be delivered: {why}"));
         }
         Ok(shown)
     })
@@ -133,13 +136,14 @@ async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
     if let Some(why) = group.and_then(|group| group.why()) {
         shown.verdict = "no_majority".to_owned();
         shown.text = why;
-        shown.next = Some("start the nodes that are missing, or mend the network".to_owned());
+        shown.next = Some("start the missing nodes, or restore network connectivity".to_owned());
     }
     if let Some(home) = down {
         shown.verdict = "node_down".to_owned();
-        shown.text = format!("the queue lives on {home} only, which cannot be reached");
+        shown.text = format!("the queue is hosted only on node {home}, which is unreachable");
         shown.next = Some(
-            "start that node; a queue that must outlive one is declared with x-queue-type quorum"
+            "start that node; declare queues that must survive a node failure with \
+             x-queue-type quorum"
                 .to_owned(),
         );
     }
@@ -331,7 +335,7 @@ fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
                 kind: "queue".into(),
                 queue: Some(by.queue.to_string()),
                 text: format!(
-                    "{} of vhost '{}' has held it for {seconds} s",
+                    "blocked for {seconds} s by {} in vhost '{}'",
                     by.cause, by.vhost
                 ),
             }
@@ -342,15 +346,16 @@ fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
         reasons.extend(broker.alarms().short_of().map(|what| HoldReason {
             kind: "node".into(),
             queue: None,
-            text: format!("the node is short of {what}"),
+            text: format!("resource alarm: low on {what}"),
         }));
     }
     if broker.is_cut_off() {
         reasons.push(HoldReason {
             kind: "node".into(),
             queue: None,
-            text: "the node is cut off from the majority of its cluster and may have missed bindings: \
-                   what they route is not confirmed".into(),
+            text: "the node is cut off from the cluster majority and may have missed binding \
+                 changes; messages routed by bindings are not confirmed"
+                .into(),
         });
     }
     if let Some(limit) = channel.connection().paced_by() {
@@ -362,28 +367,30 @@ fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
     }
     let text = match &hold {
         Some(hold) => format!(
-            "it is held: {} messages wait, {} bytes in memory and {} on disk{}{}",
-            hold.parked_messages,
-            hold.parked_bytes,
-            hold.spilled_bytes,
+            "blocked: {} waiting, {} in memory and {} on disk{}{}",
+            counted(hold.parked_messages, "message"),
+            counted(hold.parked_bytes, "byte"),
+            counted(hold.spilled_bytes, "byte"),
             if hold.confirms_withheld {
                 "; confirms are withheld"
             } else {
                 ""
             },
             if hold.reading_stopped {
-                "; its connection is not read"
+                "; reading from its connection is paused"
             } else {
                 ""
             },
         ),
         None if reasons.iter().any(|reason| reason.kind == "limit") => {
-            "it publishes as much as it may; its connection is not read meanwhile".into()
+            "throttled by a publish rate limit; reading from its connection is paused".into()
         }
-        None if broker.is_cut_off() => "it should publish through another node".into(),
-        None if !reasons.is_empty() => "the node asks it to wait".into(),
+        None if broker.is_cut_off() => {
+            "this node cannot reach the cluster majority; publish through another node".into()
+        }
+        None if !reasons.is_empty() => "blocked by a resource alarm".into(),
         None => format!(
-            "nothing holds it: {} published, {} confirmed",
+            "not blocked: {} published, {} confirmed",
             traffic.publish, traffic.confirm
         ),
     };

@@ -164,7 +164,11 @@ struct LoginForm {
 
 /// A form is written like a query.
 fn parsed(body: &[u8]) -> Result<LoginForm> {
-    let wrong = || ApiError::bad_request("username and password must come as a form");
+    let wrong = || {
+        ApiError::bad_request(
+            "the request body must be a URL-encoded form with username and password",
+        )
+    };
     let query = std::str::from_utf8(body).map_err(|_| wrong())?;
     let uri: Uri = format!("/?{query}").parse().map_err(|_| wrong())?;
     let Query(form) = Query::try_from_uri(&uri).map_err(|_| wrong())?;

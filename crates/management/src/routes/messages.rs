@@ -231,7 +231,7 @@ async fn take(
             content(&view, wanted.truncate, wanted.as_base64)
         });
         let content =
-            shown.ok_or_else(|| ApiError::Broken("a stored message is damaged".into()))?;
+            shown.ok_or_else(|| ApiError::Broken("a stored message is corrupt".into()))?;
         messages.push(GotMessage {
             redelivered: got.redelivered,
             message_count: got.message_count,

@@ -98,7 +98,8 @@ async fn act(
         "resume_listeners" => broker.admit(true),
         other => {
             return Err(ApiError::bad_request(format!(
-                "{other} is no action: drain, revive, suspend_listeners or resume_listeners"
+                "unknown action '{other}'; expected drain, revive, suspend_listeners or \
+                 resume_listeners"
             )));
         }
     }
@@ -364,7 +365,7 @@ async fn set_alarm_limits(
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let memory = limit_of(limits.memory_bytes, limits.memory_share)?;
     let disk_free = limit_of(limits.disk_free_bytes, limits.disk_free_memory_share)?;
-    tracing::info!(user = %caller.user, ?limits, "limits of alarms are changed over HTTP");
+    tracing::info!(user = %caller.user, ?limits, "alarm thresholds changed through the HTTP API");
     if memory.is_some() {
         api.broker().set_memory_limit(memory);
     }
@@ -382,11 +383,14 @@ fn limit_of(bytes: Option<u64>, share: Option<f64>) -> Result<Option<u64>> {
     let Some(share) = share else { return Ok(bytes) };
     if bytes.is_some() || !share.is_finite() || share < 0.0 {
         return Err(ApiError::bad_request(
-            "a limit is either a number of bytes or a share of memory from 0 on",
+            "specify a limit either in bytes or as a non-negative share of memory, not both",
         ));
     }
-    let total = broker::memory_limit_bytes()
-        .ok_or_else(|| ApiError::bad_request("how much memory there is is not known here"))?;
+    let total = broker::memory_limit_bytes().ok_or_else(|| {
+        ApiError::bad_request(
+            "cannot determine the node's total memory; specify the limit in bytes",
+        )
+    })?;
     Ok(Some((total as f64 * share) as u64))
 }
 

@@ -149,15 +149,31 @@ const PAGING: [(&str, &str, &str); 8] = [
     (
         "page",
         "integer",
-        "number of the page, from 1; without it all items come in one array",
+        "Page number, starting at 1. If omitted, all items are returned in one array.",
     ),
-    ("page_size", "integer", "most items of a page, at most 500"),
-    ("name", "string", "only items whose name contains this"),
-    ("use_regex", "boolean", "name is a regular expression"),
-    ("sort", "string", "field to sort by, dotted for inner ones"),
-    ("sort_reverse", "boolean", "sorts the other way round"),
-    ("columns", "string", "fields to answer, separated by commas"),
-    ("disable_stats", "boolean", "leaves figures out"),
+    ("page_size", "integer", "Items per page, at most 500."),
+    (
+        "name",
+        "string",
+        "Return only items whose name contains this string.",
+    ),
+    (
+        "use_regex",
+        "boolean",
+        "Treat `name` as a regular expression.",
+    ),
+    (
+        "sort",
+        "string",
+        "Field to sort by; use dots for nested fields.",
+    ),
+    ("sort_reverse", "boolean", "Reverse the sort order."),
+    (
+        "columns",
+        "string",
+        "Comma-separated list of fields to return.",
+    ),
+    ("disable_stats", "boolean", "Omit statistics."),
 ];
 
 /// The whole document.
@@ -224,7 +240,7 @@ fn operation(
         "put" => "201",
         _ => "204",
     };
-    let mut done = json!({"description": "done"});
+    let mut done = json!({"description": "Success"});
     if let Some(said) = answer {
         let shape = (said.shape)(generator);
         let list = json!({"type": "array", "items": shape.clone()});
@@ -252,9 +268,9 @@ fn operation(
         "parameters": parameters,
         "responses": {
             success: done,
-            "400": refused("the request is wrong"),
-            "401": refused("no login, or not for this user"),
-            "404": refused("what was named is not there"),
+            "400": refused("Invalid request"),
+            "401": refused("Not authenticated, or not authorised"),
+            "404": refused("Object not found"),
         },
     });
     if let Some(said) = request {

@@ -205,26 +205,35 @@ pub(super) fn exchange_types() -> Vec<ExchangeType> {
         enabled: true,
     };
     vec![
-        of("direct", "To the queues bound with exactly the routing key"),
-        of("fanout", "To every queue"),
-        of("headers", "To the queues whose bindings match the headers"),
+        of(
+            "direct",
+            "Routes to queues whose binding key equals the routing key",
+        ),
+        of("fanout", "Routes to all bound queues"),
+        of(
+            "headers",
+            "Routes to queues whose bindings match the message headers",
+        ),
         of(
             "topic",
-            "To the queues whose binding patterns match the routing key",
+            "Routes to queues whose binding patterns match the routing key",
         ),
         of(
             "x-consistent-hash",
-            "To one queue, chosen by a hash over weighted bindings",
+            "Routes to one queue, chosen by consistent hashing over weighted bindings",
         ),
-        of("x-local-random", "To one queue of this node, at random"),
+        of(
+            "x-local-random",
+            "Routes to one random queue on the local node",
+        ),
         of(
             "x-modulus-hash",
-            "To one queue, chosen by a hash of the routing key",
+            "Routes to one queue, chosen by a hash of the routing key",
         ),
-        of("x-random", "To one queue, at random"),
+        of("x-random", "Routes to one random queue"),
         of(
             "x-recent-history",
-            "To every queue; new ones get the last messages first",
+            "Routes to all bound queues; newly bound queues first receive recent messages",
         ),
     ]
 }

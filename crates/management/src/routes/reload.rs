@@ -28,7 +28,7 @@ async fn status(_: Monitor, State(api): State<Api>) -> Result<Response> {
 /// 200 with what became of the files, or 400 with what is wrong with them.
 async fn reload(Administrator(caller): Administrator, State(api): State<Api>) -> Result<Response> {
     let door = api.reload_door().ok_or(ApiError::ObjectNotFound)?;
-    tracing::info!(user = %caller.user, "a reload is asked for over HTTP");
+    tracing::info!(user = %caller.user, "reload requested through the HTTP API");
     let status = door.reload().await;
     let faults = [&status.configuration.faults, &status.policies.faults];
     let faults: Vec<&str> = faults.into_iter().flatten().map(String::as_str).collect();

@@ -11,6 +11,7 @@ use broker_core::settings::{ConsumerTimeoutAction, QueueKind};
 use management_api::{DeadLettersHeld, QueueFigures};
 use serde_json::{Value, json};
 
+use crate::plural::counted;
 use crate::time::iso8601;
 
 /// All reasons; their order is that of the broker's counts.
@@ -89,8 +90,8 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             returns,
         } => management_api::Incident {
             text: format!(
-                "{} of client '{client}' has given message {entry} back {returns} times within a \
-                 minute; look at what it does with this message, or hold returns back with \
+                "{} of client '{client}' requeued message {entry} {returns} times within a \
+                 minute; check how it handles this message, or delay redeliveries with \
                  delayed-retry-type",
                 who(consumer.as_ref())
             ),
@@ -123,43 +124,47 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             ..about
         },
         IncidentKind::DeadLettersHeld { why } => management_api::Incident {
-            text: format!("dead letters are held: {why}"),
+            text: format!("dead letters cannot be delivered and remain in the queue: {why}"),
             ..about
         },
         IncidentKind::DeadLettersReleased => management_api::Incident {
-            text: "dead letters that were held are on their way".to_owned(),
+            text: "delivery of dead letters has resumed".to_owned(),
             ..about
         },
         IncidentKind::QueueOverfull { bytes, messages } => management_api::Incident {
             text: format!(
-                "the queue is overfull with {messages} messages of {bytes} bytes; its publishers \
-                 are held"
+                "the queue is over capacity with {} ({}); its publishers are blocked",
+                counted(messages, "message"),
+                counted(bytes, "byte")
             ),
             ..about
         },
         IncidentKind::QueueUnderfull { bytes, messages } => management_api::Incident {
             text: format!(
-                "the queue is underfull with {messages} messages of {bytes} bytes; its publishers \
-                 go on"
+                "the queue is down to {} ({}); its publishers are unblocked",
+                counted(messages, "message"),
+                counted(bytes, "byte")
             ),
             ..about
         },
         IncidentKind::PublishesRefused { messages } => management_api::Incident {
             text: format!(
-                "the queue is full and has refused {messages} publishes, as its overflow mode says"
+                "the queue is full and rejected {}, according to its overflow setting",
+                counted(messages, "message")
             ),
             ..about
         },
         IncidentKind::WaitedTooLong { messages } => management_api::Incident {
             text: format!(
-                "{messages} messages waited for room for longer than hold-timeout and are refused"
+                "rejected {} that waited longer than hold-timeout to enter the queue",
+                counted(messages, "message")
             ),
             ..about
         },
         IncidentKind::MessagesUnreadable { messages, why } => management_api::Incident {
             text: format!(
-                "{messages} messages cannot be read from the disk ({why}); they are set aside and \
-                 tried again in five minutes"
+                "failed to read {} from disk ({why}); set aside for a retry in five minutes",
+                counted(messages, "message")
             ),
             ..about
         },
@@ -185,6 +190,6 @@ fn followed(action: TimeoutAction) -> &'static str {
     match action {
         TimeoutAction::CloseChannel => "its channel was closed",
         TimeoutAction::CancelConsumer => "it was cancelled",
-        TimeoutAction::ReturnOnly => "the message was taken back",
+        TimeoutAction::ReturnOnly => "the message was requeued",
     }
 }

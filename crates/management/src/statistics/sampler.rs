@@ -22,7 +22,7 @@ pub(crate) async fn run(api: WeakApi) {
         // A pass over many queues takes milliseconds: not on a thread that serves connections.
         let pass = tokio::task::spawn_blocking(move || sample(&api));
         if let Err(error) = pass.await {
-            tracing::error!(%error, "statistics could not be sampled");
+            tracing::error!(%error, "failed to sample statistics");
         }
     }
 }

@@ -341,7 +341,7 @@ async fn a_queue_whose_dead_letters_cannot_go_says_why() {
         loop {
             let why = admin.get("/api/queues/%2F/q/why").await.json();
             let text = why["text"].as_str().expect("a text").to_owned();
-            if text.contains("dead letters are held") {
+            if text.contains("dead letters cannot be delivered") {
                 return text;
             }
             tokio::task::yield_now().await;
@@ -449,7 +449,7 @@ async fn a_held_publisher_and_the_queue_that_holds_it_name_each_other() {
     assert!(
         why["text"]
             .as_str()
-            .is_some_and(|text| text.starts_with("overfull: 1 publishers are held with 3")),
+            .is_some_and(|text| text.starts_with("over capacity: 1 publisher blocked with 3")),
         "{why}"
     );
     let why = admin.get("/api/publishers/40003/why").await.json();
@@ -491,10 +491,7 @@ async fn a_refused_publish_is_explained_by_its_queue_and_told_as_an_incident() {
     let why = admin.get("/api/queues/%2F/full/why").await.json();
     assert_eq!(why["figures"]["refused_publishes"], 2, "{why}");
     let text = why["text"].as_str().expect("a sentence");
-    assert!(
-        text.contains("it was full and has refused 2 publishes"),
-        "{text}"
-    );
+    assert!(text.contains("was full and rejected 2 messages"), "{text}");
     let incidents = admin.get("/api/incidents").await.json();
     assert!(
         incidents.to_string().contains("publishes-refused"),

@@ -69,7 +69,7 @@ impl Errand {
         .await;
         let (status, body): (u16, String) = serde_json::from_value(told.into()).map_err(|_| {
             ApiError::Unavailable(format!(
-                "{} has the queue and does not answer",
+                "node {}, which hosts the queue, did not respond",
                 api.node_name(node)
             ))
         })?;
@@ -96,7 +96,7 @@ impl Errand {
         let record = self.record(&api)?;
         if !api.broker().decides_in(record.id) {
             return Err(ApiError::Unavailable(
-                "no node leads the queue at the moment".into(),
+                "the queue currently has no leader; try again later".into(),
             ));
         }
         match self.work {

@@ -82,7 +82,7 @@ fn parsed(body: Body) -> Result<MoveRequest> {
         && queue.is_some() == exchange.is_some()
     {
         return Err(ApiError::bad_request(
-            "to must name either a queue or an exchange",
+            "'to' must name either a queue or an exchange",
         ));
     }
     if request
@@ -90,7 +90,7 @@ fn parsed(body: Body) -> Result<MoveRequest> {
         .is_some_and(|rate| !(rate.is_finite() && rate > 0.0))
     {
         return Err(ApiError::bad_request(
-            "rate must be more than 0 messages a second",
+            "'rate' must be greater than 0 messages per second",
         ));
     }
     Ok(request)
@@ -114,7 +114,9 @@ pub(super) async fn relocate(
     let work = tokio::spawn(async move { part.run(&caller).await });
     match work.await {
         Ok(report) => Ok(Json(report?)),
-        Err(error) => Err(ApiError::Broken(format!("a move broke off: {error}"))),
+        Err(error) => Err(ApiError::Broken(format!(
+            "failed to move messages: {error}"
+        ))),
     }
 }
 
