@@ -13,13 +13,13 @@ use crate::commands::{
 use crate::failure::{Failure, Result};
 use crate::output::Format;
 
-/// Operates a SluiceMQ broker over its HTTP API.
+/// Manage a SluiceMQ broker through its HTTP API.
 ///
-/// The verbs of rabbitmqctl, rabbitmq-diagnostics and rabbitmqadmin are understood as well, with
+/// The common commands of rabbitmqctl, rabbitmq-diagnostics and rabbitmqadmin also work, with
 /// hyphens or underscores: `sluicectl list_queues name messages`.
 #[derive(Debug, Parser)]
 #[command(name = "sluicectl", version, propagate_version = true)]
-#[command(after_help = "Words may come in the other order, too: `sluicectl queues list`.")]
+#[command(after_help = after_help())]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) shared: Shared,
@@ -27,47 +27,55 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// What every command takes.
+/// Returns the text that follows the options in `sluicectl --help`.
+fn after_help() -> String {
+    format!(
+        "The object can also come before the command: `sluicectl queues list`.\n\n{}",
+        crate::classic::help::summary()
+    )
+}
+
+/// Options that every command accepts.
 #[derive(Args, Clone, Debug, Default)]
-#[command(next_help_heading = "Where and how")]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Shared {
-    /// Context to use instead of the current one [env: SLUICECTL_CONTEXT].
+    /// Saved context to use instead of the current one [env: SLUICECTL_CONTEXT].
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// Address of the HTTP API [env: SLUICECTL_URL].
+    /// URL of the HTTP API [env: SLUICECTL_URL].
     #[arg(long, global = true)]
     pub(crate) url: Option<String>,
-    /// Host of the HTTP API, instead of a whole address.
+    /// Host of the HTTP API, as an alternative to --url.
     #[arg(short = 'H', long, global = true, conflicts_with = "url")]
     pub(crate) host: Option<String>,
-    /// Port of the HTTP API, instead of a whole address.
+    /// Port of the HTTP API, as an alternative to --url.
     #[arg(short = 'P', long, global = true, conflicts_with = "url")]
     pub(crate) port: Option<u16>,
-    /// User [env: SLUICECTL_USER].
+    /// User to log in as [env: SLUICECTL_USER].
     #[arg(short = 'u', long, global = true, alias = "username")]
     pub(crate) user: Option<String>,
-    /// Password [env: SLUICECTL_PASSWORD].
+    /// Password to log in with [env: SLUICECTL_PASSWORD].
     #[arg(long, global = true, id = "login_password", value_name = "PASSWORD")]
     pub(crate) password: Option<String>,
-    /// Virtual host; lists show all when it is not given.
+    /// Virtual host. Defaults to /, except that lists show all virtual hosts.
     #[arg(short = 'p', long, global = true)]
     pub(crate) vhost: Option<String>,
-    /// File of certificates (PEM) that vouch for the broker.
+    /// CA certificates (PEM) used to verify the broker's certificate.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Takes any certificate.
+    /// Do not verify the broker's TLS certificate.
     #[arg(long, global = true)]
     pub(crate) insecure: bool,
-    /// Seconds to wait for an answer.
+    /// Seconds to wait for a response.
     #[arg(long, global = true, value_name = "SECONDS")]
     pub(crate) timeout: Option<f64>,
-    /// How results are written.
+    /// Output format.
     #[arg(short, long, global = true, value_enum)]
     pub(crate) output: Option<Format>,
-    /// Fields to show, dotted for inner ones.
+    /// Comma-separated fields to show; use dots for nested fields.
     #[arg(long, global = true, value_delimiter = ',', value_name = "FIELDS")]
     pub(crate) columns: Vec<String>,
-    /// Says nothing but results.
+    /// Print only results, without progress or status messages.
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
 }
@@ -75,79 +83,79 @@ pub(crate) struct Shared {
 /// One verb.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// The broker at a glance.
+    /// Show an overview of the broker.
     Status(status::Status),
-    /// Lists objects of a kind.
+    /// List queues, exchanges, connections or other objects.
     #[command(visible_alias = "ls")]
     List(list::List),
-    /// Shows one object with all its fields.
+    /// Show all fields of one object.
     Show(show::Show),
-    /// Makes something, or changes it.
+    /// Create or update a queue, exchange, user, policy or other object.
     #[command(visible_aliases = ["create", "add", "set"])]
     Declare(declare::Declare),
-    /// Removes something.
+    /// Delete a queue, exchange, user, policy or other object.
     #[command(visible_aliases = ["remove", "rm", "clear"])]
     Delete(delete::Delete),
-    /// Binds a queue or an exchange to an exchange.
+    /// Bind a queue or an exchange to an exchange.
     Bind(bind::Bind),
-    /// Removes a binding.
+    /// Remove a binding.
     Unbind(bind::Bind),
-    /// Removes all ready messages of a queue.
+    /// Remove all ready messages from a queue.
     Purge(purge::Purge),
-    /// Publishes a message.
+    /// Publish a message.
     Publish(messages::Publish),
-    /// Takes messages out of a queue and puts them back, unless told otherwise.
+    /// Fetch messages from a queue and, by default, requeue them.
     Get(messages::Get),
-    /// Takes messages out of a queue for good.
+    /// Consume messages, removing them from the queue.
     Consume(messages::Consume),
-    /// Looks at messages where they are; nothing is delivered or counted.
+    /// Show messages without delivering them or changing their delivery count.
     Peek(messages::Peek),
-    /// Moves messages to another queue or exchange.
+    /// Move messages to another queue or exchange.
     Move(redrive::Move),
-    /// Sends dead letters back to where they came from.
+    /// Send dead-lettered messages back to where they came from.
     Redrive(redrive::Redrive),
-    /// Tells which queues a message would reach, and why.
+    /// Show which queues a message would be routed to, and why.
     Route(route::Route),
-    /// Questions about one queue.
+    /// Diagnose a queue.
     #[command(subcommand)]
     Queue(queue::Queue),
-    /// Checks, compares and applies policy files.
+    /// Check, compare and apply policy files.
     #[command(subcommand)]
     Policy(policy::Policy),
-    /// Questions about one publisher.
+    /// Diagnose a publisher.
     #[command(subcommand)]
     Publisher(publisher::Publisher),
-    /// Closes connections.
+    /// Close client connections.
     #[command(subcommand)]
     Close(close::Close),
-    /// Exports, imports and compares definitions.
+    /// Export, import and compare definitions.
     #[command(subcommand)]
     Definitions(definitions::Definitions),
-    /// The nodes of the cluster: lists them, lets one in, forgets one.
+    /// List, add and remove cluster nodes.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
-    /// The busiest queues, again and again.
+    /// Show the busiest queues, refreshing continuously.
     Top(top::Top),
-    /// What takes room on the disk, and what keeps it there.
+    /// Show disk usage and the messages that prevent space from being reclaimed.
     Disk(disk::Disk),
-    /// Waits until something holds.
+    /// Wait until a condition is met.
     #[command(subcommand)]
     Wait(wait::Wait),
-    /// What happens on the broker, as it happens.
+    /// Stream broker events as they happen.
     Events(events::Events),
-    /// Risks of this broker, the greatest first.
+    /// Check the broker for problems and list them, most severe first.
     Doctor(doctor::Doctor),
-    /// Runs a health check.
+    /// Run a health check.
     Health(health::HealthCheck),
-    /// Who the broker takes me for.
+    /// Show the current user.
     Whoami,
-    /// Brokers under names of your own.
+    /// Manage saved connection settings (contexts).
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Brokers on this machine, to try things out.
+    /// Run local brokers for development and testing.
     #[command(subcommand)]
     Dev(dev::Dev),
-    /// Completions for a shell.
+    /// Print a shell completion script.
     Completions(completions::Completions),
     /// Write the manual pages to a directory.
     ManPages(man_pages::ManPages),
@@ -156,7 +164,7 @@ pub(crate) enum Command {
 /// The name of an object: bare, or as `--name`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Named {
-    /// Its name.
+    /// Name of the object.
     #[arg(required_unless_present = "name_option")]
     name: Option<String>,
     #[arg(
@@ -178,10 +186,10 @@ impl Named {
 /// Arguments of a declaration.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct DeclaredArguments {
-    /// An argument; the value is JSON, or else a text.
+    /// Optional argument (repeatable). The value is parsed as JSON, or else used as a string.
     #[arg(long = "arg", short = 'a', value_name = "KEY=VALUE")]
     args: Vec<String>,
-    /// All arguments as a JSON object.
+    /// All optional arguments as a JSON object.
     #[arg(long, value_name = "JSON")]
     arguments: Option<String>,
 }
@@ -202,10 +210,10 @@ impl DeclaredArguments {
 
 /// A JSON object that a person typed.
 pub(crate) fn json_object(text: &str) -> Result<Map<String, Value>> {
-    let wrong = |why: String| Failure::usage(format!("'{text}' is no JSON object")).why(why);
+    let wrong = |why: String| Failure::usage(format!("'{text}' is not a JSON object")).why(why);
     match serde_json::from_str(text) {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err(wrong("it must be {\"key\": value, …}".into())),
+        Ok(_) => Err(wrong("expected {\"key\": value, …}".into())),
         Err(error) => Err(wrong(settings::parse_error_text(error))),
     }
 }
@@ -213,8 +221,8 @@ pub(crate) fn json_object(text: &str) -> Result<Map<String, Value>> {
 /// `key=value`, the value as JSON or else as text.
 pub(crate) fn key_value(pair: &str) -> Result<(String, Value)> {
     let Some((key, value)) = pair.split_once('=') else {
-        let what = format!("'{pair}' is no argument");
-        return Err(Failure::usage(what).why("it must be KEY=VALUE"));
+        let what = format!("invalid argument '{pair}'");
+        return Err(Failure::usage(what).why("expected KEY=VALUE"));
     };
     let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
     Ok((key.to_owned(), value))

@@ -70,7 +70,11 @@ pub(crate) fn invocation(arguments: impl Iterator<Item = OsString>) -> Invocatio
 
 /// Whether the verb is one of `rabbitmqctl`'s that is not ours.
 fn is_classic(words: &[String]) -> bool {
-    let verb = verb_at(words).and_then(|at| words.get(at));
+    // `help VERB` belongs to whichever grammar has the verb.
+    let verb = verb_at(words).and_then(|at| match words.get(at)?.as_str() {
+        "help" => words.get(at + 1),
+        _ => words.get(at),
+    });
     verb.is_some_and(|verb| classic::knows(verb))
 }
 

@@ -5,6 +5,7 @@
 mod asked;
 mod checks;
 mod eval;
+pub(crate) mod help;
 mod limits;
 mod lists;
 mod members;
@@ -16,6 +17,7 @@ mod rows;
 mod users;
 mod vhosts;
 
+use crate::called_as::verb_at;
 use crate::failure::{Failure, Result, UNAVAILABLE, USAGE};
 use crate::shell::Shell;
 
@@ -56,26 +58,28 @@ pub(crate) fn knows(verb: &str) -> bool {
 
 /// Runs a command of these tools; the first word is the program's name.
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
-    if words.iter().any(|word| word == "--help") {
-        help();
-        return Ok(());
+    let mut options = words.iter().take_while(|word| word.as_str() != "--");
+    if options.any(|word| matches!(word.as_str(), "--help" | "-h")) {
+        let verb = verb_at(&words).and_then(|at| words.get(at));
+        return help::show(verb.map(String::as_str));
     }
     let asked = Asked::parse(&words)?;
     match asked.verb() {
-        "help" | "" => {
-            help();
-            Ok(())
-        }
+        "help" | "" => help::show(asked.arguments().first().map(String::as_str)),
         "version" => {
             crate::shell::print(&format!("{VERSION}\n"));
             Ok(())
         }
         verb => match find(verb) {
-            None => Err(Failure::new(USAGE, format!("Command '{verb}' not found."))
-                .next("sluicectl help; sluicectl list --help")),
+            None => Err(unknown_command(verb)),
             Some(run) => run(&Shell::new(asked.shared())?, &asked).map_err(in_their_codes),
         },
     }
+}
+
+fn unknown_command(verb: &str) -> Failure {
+    Failure::new(USAGE, format!("Command '{verb}' not found."))
+        .next("sluicectl help; sluicectl list --help")
 }
 
 // rabbitmq: to its tools what the broker finds invalid is one with what it cannot do
@@ -84,21 +88,6 @@ fn in_their_codes(mut failure: Failure) -> Failure {
         failure.code = UNAVAILABLE;
     }
     failure
-}
-
-fn help() {
-    let mut verbs: Vec<&str> = GROUPS
-        .iter()
-        .copied()
-        .flatten()
-        .map(|(verb, _)| *verb)
-        .collect();
-    verbs.sort_unstable();
-    let text = format!(
-        "Verbs of rabbitmqctl and rabbitmq-diagnostics that are understood:\n\n  {}\n",
-        verbs.join("\n  ")
-    );
-    crate::shell::print(&text);
 }
 
 #[cfg(test)]

@@ -66,9 +66,9 @@ impl Contexts {
             }
         };
         serde_yaml::from_str(&text).map_err(|error| {
-            Failure::new(DATA, format!("{} is damaged", path.display()))
+            Failure::new(DATA, format!("invalid contexts file {}", path.display()))
                 .why(error.to_string())
-                .next("mend or remove the file, then: sluicectl context add NAME --url URL")
+                .next("fix the file, or delete it and run sluicectl context add NAME --url URL")
         })
     }
 
@@ -101,8 +101,7 @@ impl Contexts {
     pub(crate) fn switch(&mut self, name: &str) -> Result<String> {
         let name = match name {
             "-" => self.previous.clone().ok_or_else(|| {
-                Failure::new(DATA, "there is no context to go back to")
-                    .next("sluicectl context list")
+                Failure::new(DATA, "there is no previous context").next("sluicectl context list")
             })?,
             name => name.to_owned(),
         };
@@ -127,13 +126,13 @@ impl Contexts {
 
     fn no_such(&self, name: &str) -> Failure {
         let known: Vec<_> = self.contexts.keys().map(String::as_str).collect();
-        let failure = Failure::new(DATA, format!("there is no context '{name}'"));
+        let failure = Failure::new(DATA, format!("context '{name}' not found"));
         match known.is_empty() {
             true => failure.next(format!(
                 "sluicectl context add {name} --url URL --user USER"
             )),
             false => failure
-                .why(format!("known are: {}", known.join(", ")))
+                .why(format!("available contexts: {}", known.join(", ")))
                 .next("sluicectl context use NAME"),
         }
     }
@@ -149,9 +148,9 @@ fn path() -> Result<PathBuf> {
         .map(PathBuf::from)
         .or_else(|| from("HOME").map(|home| PathBuf::from(home).join(".config")));
     let folder = folder.ok_or_else(|| {
-        Failure::new(SOFTWARE, "there is no place for the file of contexts")
-            .why("neither SLUICECTL_CONFIG nor XDG_CONFIG_HOME nor HOME is set")
-            .next("set SLUICECTL_CONFIG to a file")
+        Failure::new(SOFTWARE, "cannot determine where to store contexts")
+            .why("none of SLUICECTL_CONFIG, XDG_CONFIG_HOME and HOME is set")
+            .next("set SLUICECTL_CONFIG to a file path")
     })?;
     Ok(folder.join("sluicectl").join("contexts.yaml"))
 }
@@ -194,8 +193,8 @@ mod tests {
         contexts.remove("one").expect("a context");
         assert_eq!(contexts.current, None);
         insta::assert_snapshot!(contexts.named("one").expect_err("gone").to_string(), @r"
-        error: there is no context 'one'
-          why:  known are: two
+        error: context 'one' not found
+          why:  available contexts: two
           next: sluicectl context use NAME
         ");
     }

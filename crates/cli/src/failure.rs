@@ -60,7 +60,7 @@ impl Failure {
 
     /// Says before what happened what was tried.
     pub(crate) fn while_doing(mut self, deed: &str) -> Self {
-        let what = std::mem::replace(&mut self.what, format!("could not {deed}"));
+        let what = std::mem::replace(&mut self.what, format!("failed to {deed}"));
         self.why = Some(match self.why {
             Some(why) => format!("{what} ({why})"),
             None => what,
@@ -91,17 +91,21 @@ impl From<ClientError> for Failure {
         let text = error.to_string();
         match error {
             ClientError::Options(_) => Self::new(USAGE, text).next("sluicectl context list"),
-            ClientError::Unreachable { url, why } => {
-                Self::new(UNAVAILABLE, format!("no broker answers at {url}"))
-                    .why(why)
-                    .next("start it (sluicemq), or say where it is: --url http://HOST:15672")
-            }
+            ClientError::Unreachable { url, why } => Self::new(
+                UNAVAILABLE,
+                format!("cannot connect to the broker at {url}"),
+            )
+            .why(why)
+            .next(
+                "start the broker (sluicemq), or specify its address with --url \
+                 http://HOST:15672",
+            ),
             ClientError::TimedOut { .. } => {
                 Self::new(TEMPORARY, text).next("try again with a longer --timeout SECONDS")
             }
             ClientError::Refused { status, reason, .. } => refused(status, reason),
             ClientError::Unreadable { .. } => Self::new(SOFTWARE, text)
-                .next("check that the address is the management port (15672): --url"),
+                .next("check that --url points to the management port (15672 by default)"),
         }
     }
 }
@@ -109,20 +113,30 @@ impl From<ClientError> for Failure {
 fn refused(status: u16, reason: String) -> Failure {
     match status {
         401 if reason.contains("Not_Authorized") || reason.contains("401") => {
-            Failure::new(DATA, "the broker does not know this user and password")
-                .why("guest may log in from the broker's own machine only, others as set")
-                .next("--user NAME --password PASSWORD, or sluicectl context add NAME …")
+            Failure::new(DATA, "login failed: wrong user name or password")
+                .why(
+                    "the broker rejected the credentials (by default, guest can log in only \
+                     from localhost)",
+                )
+                .next(
+                    "use --user NAME --password PASSWORD, or save them with sluicectl context add",
+                )
         }
-        401 => Failure::new(DATA, "this user may not do that")
+        401 => Failure::new(DATA, "access refused")
             .why(reason)
             .next("sluicectl whoami; sluicectl list permissions"),
-        404 => Failure::new(DATA, "what was named is not there").why(reason),
+        404 if reason == "Not Found" => Failure::new(DATA, "object not found"),
+        404 => Failure::new(DATA, "object not found").why(reason),
         400 | 412 => Failure {
             is_refusal: true,
-            ..Failure::new(DATA, "the broker refuses that").why(reason)
+            ..Failure::new(DATA, "the broker rejected the request").why(reason)
         },
         503 => Failure::new(UNAVAILABLE, "the check failed").why(reason),
-        status => Failure::new(SOFTWARE, format!("the broker answered {status}")).why(reason),
+        status => Failure::new(
+            SOFTWARE,
+            format!("the broker returned HTTP status {status}"),
+        )
+        .why(reason),
     }
 }
 
@@ -135,7 +149,7 @@ impl From<std::io::Error> for Failure {
 impl From<serde_json::Error> for Failure {
     fn from(error: serde_json::Error) -> Self {
         let why = settings::parse_error_text(error);
-        Self::new(DATA, format!("not JSON: {why}"))
+        Self::new(DATA, format!("invalid JSON: {why}"))
     }
 }
 
@@ -151,9 +165,9 @@ mod tests {
         });
         assert_eq!(failure.code, UNAVAILABLE);
         insta::assert_snapshot!(failure.to_string(), @r"
-        error: no broker answers at http://127.0.0.1:1
+        error: cannot connect to the broker at http://127.0.0.1:1
           why:  connection refused
-          next: start it (sluicemq), or say where it is: --url http://HOST:15672
+          next: start the broker (sluicemq), or specify its address with --url http://HOST:15672
         ");
     }
 
@@ -161,7 +175,7 @@ mod tests {
     fn what_was_tried_comes_before_what_happened() {
         let failure = Failure::new(DATA, "no such queue").while_doing("purge queue 'a'");
         insta::assert_snapshot!(failure.to_string(), @r"
-        error: could not purge queue 'a'
+        error: failed to purge queue 'a'
           why:  no such queue
         ");
     }

@@ -43,16 +43,16 @@ pub(crate) enum Kind {
     /// Operator policies.
     #[value(alias = "operator-policy", alias = "operator_policies")]
     OperatorPolicies,
-    /// Parameters of virtual hosts.
+    /// Runtime parameters of virtual hosts.
     #[value(alias = "parameter")]
     Parameters,
-    /// Parameters of the whole cluster.
+    /// Global (cluster-wide) runtime parameters.
     #[value(alias = "global-parameter", alias = "global_parameters")]
     GlobalParameters,
-    /// Limits of virtual hosts.
+    /// Virtual host limits.
     #[value(alias = "vhost-limit", alias = "vhost_limits")]
     VhostLimits,
-    /// Limits of users.
+    /// User limits.
     #[value(alias = "user-limit", alias = "user_limits")]
     UserLimits,
     /// Nodes.
@@ -67,7 +67,7 @@ pub(crate) enum Kind {
     /// Deprecated features.
     #[value(alias = "deprecated-feature", alias = "deprecated_features")]
     DeprecatedFeatures,
-    /// Logins by protocol.
+    /// Authentication attempts by protocol.
     #[value(alias = "auth_attempts")]
     AuthAttempts,
 }

@@ -12,19 +12,19 @@ use crate::failure::{Failure, Result, SOFTWARE};
 
 pub(crate) use table::Table;
 
-/// How results are written.
+/// Output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Aligned columns with a head.
+    /// Aligned columns with a header row.
     #[default]
     Table,
-    /// The API's JSON, indented.
+    /// The HTTP API's JSON, indented.
     Json,
-    /// The same as YAML.
+    /// The same data as YAML.
     Yaml,
-    /// Comma-separated values with a head.
+    /// Comma-separated values with a header row.
     Csv,
-    /// One name a line.
+    /// One name per line.
     Name,
 }
 
@@ -205,6 +205,18 @@ pub(crate) fn duration_ms(ms: u64) -> String {
     }
 }
 
+/// Formats a count with its noun, which is given in the plural: "2 policies", "1 policy".
+pub(crate) fn count_of(count: impl std::fmt::Display, plural: &str) -> String {
+    let count = count.to_string();
+    if count != "1" {
+        return format!("{count} {plural}");
+    }
+    match plural.strip_suffix("ies") {
+        Some(stem) => format!("1 {stem}y"),
+        None => format!("1 {}", plural.strip_suffix('s').unwrap_or(plural)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -254,6 +266,14 @@ mod tests {
           }
         ]
         "#);
+    }
+
+    #[test]
+    fn a_count_of_one_takes_the_singular() {
+        assert_eq!(count_of(0, "messages"), "0 messages");
+        assert_eq!(count_of(1, "messages"), "1 message");
+        assert_eq!(count_of(1, "policies"), "1 policy");
+        assert_eq!(count_of(2, "policies"), "2 policies");
     }
 
     #[test]

@@ -194,7 +194,7 @@ impl Shell {
         let columns = self.columns(usual);
         let format = self.format();
         if rows.is_empty() && format == Format::Table {
-            self.say("nothing to show");
+            self.say("no results");
             return Ok(());
         }
         print(&output::rows(

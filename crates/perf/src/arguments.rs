@@ -10,15 +10,15 @@ use serde_json::Value as Json;
 pub(crate) enum ArgumentFault {
     #[error("not a JSON object such as {{\"x-max-length\":10}}: {0}")]
     NotAnObject(String),
-    #[error("the key {0:?} has more than {SHORT_STRING_BYTES_MAX} bytes")]
+    #[error("key {0:?} is longer than {SHORT_STRING_BYTES_MAX} bytes")]
     KeyTooLong(String),
     #[error("{0} is too large for an argument")]
     Number(String),
-    #[error("{0:?} is no property; write name=value, for instance priority=5")]
+    #[error("invalid property {0:?}: expected name=value, for example priority=5")]
     NotAProperty(String),
-    #[error("there is no property {0:?}; there are {PROPERTY_NAMES}")]
+    #[error("unknown property {0:?}; supported properties: {PROPERTY_NAMES}")]
     UnknownProperty(String),
-    #[error("property {name} cannot be {value:?}")]
+    #[error("invalid value {value:?} for property {name}")]
     PropertyValue { name: String, value: String },
 }
 

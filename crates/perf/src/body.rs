@@ -140,13 +140,13 @@ pub(crate) enum BodySizes {
 /// Why a text names no sizes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SizeFault {
-    #[error("{0:?} is no size in bytes: write 16, or 16,1024 for a list, or 16..1024 for a range")]
+    #[error("invalid size {0:?}: expected bytes (16), a list (16,1024) or a range (16..1024)")]
     Number(String),
-    #[error("a body has at most {BODY_BYTES_MAX} bytes, not {0}")]
+    #[error("body size {0} exceeds the maximum of {BODY_BYTES_MAX} bytes")]
     TooLarge(usize),
-    #[error("the range {low}..{high} ends before it begins")]
+    #[error("invalid range {low}..{high}: the end is less than the start")]
     EmptyRange { low: usize, high: usize },
-    #[error("a list names at most {SIZES_MAX} sizes, not {0}")]
+    #[error("too many sizes: {0} given, at most {SIZES_MAX} allowed")]
     TooMany(usize),
 }
 

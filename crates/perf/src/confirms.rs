@@ -27,7 +27,7 @@ pub(crate) struct ConfirmWindow {
 /// The broker confirmed what it should not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConfirmFault {
-    #[error("the broker confirmed publish {tag}, but only {published} were published")]
+    #[error("the broker confirmed publish {tag}, but the last publish was {published}")]
     NeverPublished { tag: u64, published: u64 },
     #[error("the broker confirmed publish {tag} twice")]
     Twice { tag: u64 },

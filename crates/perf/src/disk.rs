@@ -95,11 +95,7 @@ impl DiskRecord {
             "  {} ({})  {}",
             self.target, self.broker, self.flags
         ));
-        lines.extend(
-            self.failure
-                .as_ref()
-                .map(|why| format!("  broke off: {why}")),
-        );
+        lines.extend(self.failure.as_ref().map(|why| format!("  aborted: {why}")));
         lines.push(format!(
             "  {:>8} {:>11} {:>10} {:>9} {:>9} {:>9} {:>6}",
             "at s", "published", "live", "live MiB", "disk MiB", "bound MiB", "share"

@@ -153,11 +153,11 @@ async fn disk_command(options: DiskOptions) -> anyhow::Result<ExitCode> {
         }
     }
     if records.iter().any(|record| record.failure.is_some()) {
-        eprintln!("sluicemq-perf: some programs broke off");
+        eprintln!("sluicemq-perf: some programs were aborted by an error");
         return Ok(ExitCode::from(EXIT_FAULT));
     }
     if records.iter().any(disk::DiskRecord::is_broken) {
-        eprintln!("sluicemq-perf: the disk held more than it may, or was not looked at");
+        eprintln!("sluicemq-perf: disk usage exceeded its bound or could not be measured");
         return Ok(ExitCode::from(EXIT_FINDINGS));
     }
     Ok(ExitCode::SUCCESS)
@@ -172,7 +172,7 @@ async fn soak_command(options: SoakOptions) -> anyhow::Result<ExitCode> {
         print!("{}", report.text());
     }
     if !report.is_clean() {
-        eprintln!("sluicemq-perf: the broker broke its promises");
+        eprintln!("sluicemq-perf: the broker violated its delivery guarantees");
         return Ok(ExitCode::from(EXIT_FINDINGS));
     }
     Ok(ExitCode::SUCCESS)

@@ -78,14 +78,17 @@ fn line(label: &str, second: &Second, counts: &Counts) -> String {
         let open = counts
             .published
             .saturating_sub(counts.confirmed + counts.nacked);
-        line += &format!("  confirmed {:.0}/s ({open} open)", second.confirm_rate);
+        line += &format!(
+            "  confirmed {:.0}/s ({open} unconfirmed)",
+            second.confirm_rate
+        );
     }
     line += &format!("  consumed {:.0}/s", second.consume_rate);
     for (name, count) in [
-        ("refused", counts.nacked),
+        ("nacked", counts.nacked),
         ("returned", counts.returned),
         ("requeued", counts.requeued),
-        ("holds", counts.holds),
+        ("blocked", counts.holds),
     ] {
         if count > 0 {
             line += &format!("  {name} {count}");
@@ -146,8 +149,8 @@ mod tests {
             ..second()
         };
         let line = line("", &second, &counts);
-        assert!(line.contains("confirmed 90/s (3 open)"), "{line}");
-        assert!(line.contains("holds 2"), "{line}");
+        assert!(line.contains("confirmed 90/s (3 unconfirmed)"), "{line}");
+        assert!(line.contains("blocked 2"), "{line}");
         assert!(line.ends_with("broker 50 % CPU, 10 MiB"), "{line}");
     }
 

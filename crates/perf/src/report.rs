@@ -243,15 +243,17 @@ fn us_each(cpu_seconds: f64, work: u64) -> Option<f64> {
 fn unverified(evidence: &Evidence<'_>) -> Option<String> {
     let record = evidence.record;
     if record.fault.is_some() || record.stalled {
-        return Some("the run broke off".to_owned());
+        return Some("the run was aborted".to_owned());
     }
     if let Some(reason) = evidence.unverifiable {
         return Some(reason.to_owned());
     }
     match record.drain {
         Drain::Complete | Drain::Idle => None,
-        Drain::CutShort => Some("the drain was cut short while messages arrived".to_owned()),
-        Drain::NotAwaited => Some("nothing was to be drained".to_owned()),
+        Drain::CutShort => {
+            Some("the drain timed out while messages were still arriving".to_owned())
+        }
+        Drain::NotAwaited => Some("there were no consumers or no messages to drain".to_owned()),
         Drain::Interrupted => Some("the run was interrupted".to_owned()),
     }
 }
@@ -282,7 +284,7 @@ fn fault(record: &CourseRecord) -> Option<String> {
     }
     record
         .stalled
-        .then(|| "nothing moved any more: the broker gave neither confirms nor messages".to_owned())
+        .then(|| "the run stalled: the broker sent no confirms or messages".to_owned())
 }
 
 fn mebibytes_a_second(bytes: u64, from_ns: u64, to_ns: u64) -> f64 {

@@ -42,7 +42,7 @@ pub(crate) struct RunSpec {
 pub(crate) enum RunFault {
     #[error(transparent)]
     Options(#[from] OptionFault),
-    #[error("--pid {0}: there is no such process")]
+    #[error("--pid {0}: no such process")]
     NoProcess(u32),
     #[error("--data-dir {path}: {source}")]
     NoFolder {
@@ -51,7 +51,7 @@ pub(crate) enum RunFault {
     },
     #[error(transparent)]
     Client(#[from] ClientFault),
-    #[error("interrupted before the load began")]
+    #[error("interrupted before the run started")]
     Interrupted,
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn run(
     let cleaned = clean_up(spec, &topology).await;
     let ran = ran?;
     if let Err(fault) = cleaned {
-        progress.say(&format!("could not clean up: {fault}"));
+        progress.say(&format!("failed to clean up: {fault}"));
     }
     let broker = BrokerFigures {
         uris: spec.endpoints.iter().map(Endpoint::to_string).collect(),
@@ -214,7 +214,7 @@ fn unverifiable(load: &LoadOptions) -> Option<&'static str> {
         return Some("no messages");
     }
     if load.producers == 0 || load.consumers == 0 {
-        return Some("producers and consumers are not both in this run");
+        return Some("the run does not have both producers and consumers");
     }
     (load.size.smallest() < IDENTITY_BYTES).then_some("bodies are too small for a sequence number")
 }
@@ -275,11 +275,14 @@ fn check_watched(watched: &Watched) -> Result<Option<u64>, RunFault> {
 /// The syncs of the broker, or why nobody knows.
 fn counted(syncs: Option<Result<SyncCounter, String>>) -> (Option<u64>, Option<String>) {
     match syncs {
-        None => (None, Some("no --pid to watch".to_owned())),
+        None => (None, Some("--pid was not given".to_owned())),
         Some(Err(why)) => (None, Some(why)),
         Some(Ok(counter)) => match counter.count() {
             Some(count) => (Some(count), None),
-            None => (None, Some("the kernel's tracing went away".to_owned())),
+            None => (
+                None,
+                Some("kernel tracing is no longer available".to_owned()),
+            ),
         },
     }
 }

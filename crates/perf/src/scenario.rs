@@ -44,25 +44,26 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
     ),
     built_in(
         "confirm-16",
-        "persistent 16 B messages, one publish per write, confirm window 1,000, an ack each, \
-         durable classic queue",
+        "persistent 16 B messages, one publish per write, confirm window 1,000, one ack \
+         per message, durable classic queue",
         "--size 16 --persistent --confirm-window 1000 --ack-every 1 --prefetch 1000 --time 10",
     ),
     built_in(
         "confirm-1k",
-        "persistent 1 KiB messages, one publish per write, confirm window 1,000, an ack each, \
-         durable classic queue",
+        "persistent 1 KiB messages, one publish per write, confirm window 1,000, one ack \
+         per message, durable classic queue",
         "--size 1024 --persistent --confirm-window 1000 --ack-every 1 --prefetch 1000 --time 10",
     ),
     built_in(
         "quorum-confirm-16",
-        "16 B messages from a batching client, confirm window 2,000, acks for 100, quorum queue",
+        "16 B messages from a batching client, confirm window 2,000, one ack per 100 \
+         messages, quorum queue",
         "--queue-type quorum --size 16 --persistent --confirm-window 2000 --write-batch 64 \
          --ack-every 100 --prefetch 2000 --time 10",
     ),
     built_in(
         "quorum-confirm-1k",
-        "1 KiB messages, confirm window 1,000, an ack each, quorum queue",
+        "1 KiB messages, confirm window 1,000, one ack per message, quorum queue",
         "--queue-type quorum --size 1024 --persistent --confirm-window 1000 --write-batch 16 \
          --ack-every 1 --prefetch 1000 --time 10",
     ),
@@ -83,7 +84,8 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
     ),
     built_in(
         "fanout-10",
-        "1 KiB messages to ten durable classic queues by a fanout exchange, confirm window 1,000",
+        "1 KiB messages to ten durable classic queues through a fanout exchange, confirm \
+         window 1,000",
         "--exchange sluicemq-perf-fanout --exchange-type fanout --queues 10 --consumers 10 \
          --consumers-per-connection 10 --size 1024 --persistent --confirm-window 1000 \
          --write-batch 16 --ack-every 10 --prefetch 1000 --time 10",
@@ -117,25 +119,27 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
     ),
     built_in(
         "latency-5k",
-        "5,000 messages of 1 KiB a second with confirms, quorum queue: end-to-end latency",
+        "5,000 messages of 1 KiB per second with confirms, quorum queue: end-to-end latency",
         "--queue-type quorum --size 1024 --persistent --confirm-window 1000 --rate 5000 \
          --ack-every 1 --prefetch 1000 --time 15",
     ),
     built_in(
         "requeue",
-        "every second delivery goes back to its durable classic queue once, 100 B messages",
+        "every second delivery is requeued once, 100 B messages, durable classic queue",
         "--size 100 --persistent --confirm-window 1000 --write-batch 16 --ack-every 1 \
          --requeue-every 2 --prefetch 200 --time 10",
     ),
     built_in(
         "disk-stuck-200",
-        "20 million messages of 100 B pass through one quorum queue, 200 of them are never settled",
+        "20 million messages of 100 B pass through one quorum queue, 200 of them are \
+         never acknowledged",
         "--queue-type quorum --size 100 --persistent --confirm-window 20000 --write-batch 64 \
          --ack-every 100 --prefetch 0 --stuck-every 100000 --messages 20000000 --drain 60",
     ),
     built_in(
         "disk-stuck-depth",
-        "100,000 messages of 100 B are always in a quorum queue, 1 in 100,000 is never settled",
+        "a quorum queue always holds 100,000 messages of 100 B, 1 in 100,000 is never \
+         acknowledged",
         // A consumer of a quorum queue holds 65,535 at most.
         "--queue-type quorum --consumers 2 --size 100 --persistent --confirm-window 20000 \
          --write-batch 64 --ack-every 100 --prefetch 65535 --stuck-every 100000 --lag 50000 \
@@ -143,8 +147,8 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
     ),
     built_in(
         "disk-stuck-each",
-        "5 million messages of 100 B pass through 1,000 quorum queues, the first of each is never \
-         settled",
+        "5 million messages of 100 B pass through 1,000 quorum queues, the first in each \
+         is never acknowledged",
         "--queue-type quorum --queues 1000 --producers 10 --consumers 1000 \
          --consumers-per-connection 100 --size 100 --persistent --confirm-window 2000 \
          --write-batch 64 --ack-every 10 --prefetch 0 --stuck-every 1000000000 \
@@ -152,14 +156,15 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
     ),
     built_in(
         "disk-returns",
-        "4,000 messages of 100 B go back to their quorum queue over and over for a minute",
+        "4,000 messages of 100 B are requeued repeatedly for a minute, quorum queue",
         "--queue-type quorum --queue-args {\"x-delivery-limit\":-1} --size 100 --persistent \
          --confirm-window 1000 --requeue-every 1 --requeue-again --prefetch 1000 \
          --messages 4000 --drain 60",
     ),
     built_in(
         "disk-fanout",
-        "3 million messages of 100 B go to ten quorum queues each; one consumer takes 2,000 a second",
+        "3 million messages of 100 B fan out to ten quorum queues; one consumer is \
+         limited to 2,000 per second",
         "--queue-type quorum --exchange sluicemq-perf-fanout --exchange-type fanout --queues 10 \
          --consumers 10 --consumers-per-connection 1 --consume-rate 2000 --slow-consumers 1 \
          --size 100 --persistent --confirm-window 5000 --write-batch 64 --ack-every 100 \
@@ -180,7 +185,10 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
 /// Why there is no such scenario.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScenarioFault {
-    #[error("there is no scenario {0:?} and no such file; `sluicemq-perf scenarios` lists them")]
+    #[error(
+        "no scenario or file named {0:?}; run `sluicemq-perf scenarios` to list the built-in \
+         scenarios"
+    )]
     Unknown(String),
     #[error("scenario file {path}: {source}")]
     Unreadable {
@@ -189,13 +197,13 @@ pub(crate) enum ScenarioFault {
     },
     #[error("scenario file {0} is longer than {FILE_BYTES_MAX} bytes")]
     TooLong(String),
-    #[error("scenario {name}: a quote is not closed")]
+    #[error("scenario {name}: unterminated quote")]
     OpenQuote { name: String },
     #[error("scenario {name}: {reason}")]
     Flags { name: String, reason: String },
     #[error("scenario {name}: {source}")]
     Options { name: String, source: OptionFault },
-    #[error("scenario {0} would never end: it names neither --messages nor --time")]
+    #[error("scenario {0} would never end: add --messages or --time")]
     Endless(String),
 }
 

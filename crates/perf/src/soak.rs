@@ -75,11 +75,11 @@ impl SoakReport {
         let judgement = &self.judgement;
         let mut text = format!(
             "soak of {:.0} s on {} {}, seed {}\n\
-             published {}   confirmed {}   refused {}   unanswered {}\n\
+             published {}   confirmed {}   nacked {}   unanswered {}\n\
              consumed {}   distinct {}   redelivered {}   requeued {}\n\
-             lives {}   dropped by us {}   outages {}\n\
-             lost {}   delivered after a certain ack {}   again without the mark {}   \
-             invented {}   reordered {}   changed {}\n",
+             client sessions {}   deliberate disconnects {}   outages {}\n\
+             lost {}   redelivered after ack {}   missing redelivered flag {}   \
+             never published {}   reordered {}   corrupted {}\n",
             self.seconds,
             self.broker.product,
             self.broker.version,
@@ -234,7 +234,9 @@ async fn final_drain(
     }
     let idle_ns_max = seconds_to_ns(options.idle);
     let mut missing = stage.oracle.missing();
-    progress.say(&format!("draining: {missing} confirmed messages to come"));
+    progress.say(&format!(
+        "draining; confirmed messages remaining: {missing}"
+    ));
     let mut moved_ns = now_ns();
     while missing > 0 && now_ns().saturating_sub(moved_ns) < idle_ns_max {
         tokio::select! {
@@ -306,7 +308,7 @@ async fn clean_up(stage: &Stage, progress: &mut Progress) {
         tokio::time::sleep(TICK * 2).await;
     }
     if let Some(fault) = last {
-        progress.say(&format!("could not clean up: {fault}"));
+        progress.say(&format!("failed to clean up: {fault}"));
     }
 }
 

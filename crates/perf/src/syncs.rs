@@ -35,12 +35,13 @@ impl SyncCounter {
             .find(|at| at.is_dir());
         let Some(instances) = found else {
             return Err(format!(
-                "the kernel's tracing is not mounted for us (as root: mount -t tracefs none {})",
+                "kernel tracing is not mounted or not accessible (as root: mount -t \
+                 tracefs none {})",
                 TRACING[0]
             ));
         };
         let threads = threads_of(pid).map_err(|why| format!("process {pid}: {why}"))?;
-        Self::within(&instances, &threads).map_err(|why| format!("the kernel's tracing: {why}"))
+        Self::within(&instances, &threads).map_err(|why| format!("kernel tracing: {why}"))
     }
 
     fn within(instances: &Path, threads: &[String]) -> io::Result<Self> {

@@ -22,17 +22,17 @@ pub(crate) struct Endpoint {
 /// Why a text is no address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UriFault {
-    #[error("an address begins with amqp:// or amqps://, not with {0:?}")]
+    #[error("the URI must start with amqp:// or amqps://, not {0:?}")]
     Scheme(String),
-    #[error("the address has no host")]
+    #[error("the URI has no host")]
     NoHost,
-    #[error("{0:?} is no port")]
+    #[error("invalid port {0:?}")]
     Port(String),
-    #[error("%{0} is no percent code, or the text it makes is not UTF-8")]
+    #[error("invalid percent-encoding %{0}, or the decoded text is not UTF-8")]
     Percent(String),
-    #[error("{0:?} is no option of an address")]
+    #[error("unknown URI query parameter {0:?}")]
     Query(String),
-    #[error("the vhost may hold no further slash; write %2F for one in its name")]
+    #[error("the vhost in the URI contains a slash; encode it as %2F")]
     Path,
 }
 

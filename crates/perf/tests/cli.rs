@@ -173,7 +173,7 @@ fn a_dropped_connection_breaks_the_run_off() {
     assert_eq!(code, Some(2));
     let fault = report["fault"].as_str().unwrap();
     assert!(
-        fault.contains("dropped the connection") || fault.contains("broke"),
+        fault.contains("closed the socket") || fault.contains("connection lost"),
         "{fault}"
     );
 }
@@ -210,7 +210,7 @@ fn nobody_listening_is_said_with_the_address() {
 #[test]
 fn bad_arguments_are_refused_before_anything_is_connected() {
     for (words, said) in [
-        (&["run", "--size", "1k"][..], "is no size"),
+        (&["run", "--size", "1k"][..], "invalid size"),
         (&["run", "--uri", "http://h"], "amqp://"),
         (
             &["run", "--ack-every", "9", "--prefetch", "5"],

@@ -166,7 +166,7 @@ fn named(word: &str) -> Result<(String, Option<String>)> {
     let short = SHORT.iter().find(|(short, _)| *short == word);
     short
         .map(|(_, long)| ((*long).to_owned(), None))
-        .ok_or_else(|| Failure::new(USAGE, format!("option {word} is not known")))
+        .ok_or_else(|| Failure::new(USAGE, format!("unknown option {word}")))
 }
 
 #[cfg(test)]

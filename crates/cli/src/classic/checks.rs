@@ -210,7 +210,9 @@ fn check_local_alarms(shell: &Shell, _: &Asked) -> Result<()> {
 
 // rabbitmq: kept for scripts that still call it
 fn node_health_check(_: &Shell, _: &Asked) -> Result<()> {
-    print("This check is deprecated and does nothing; check_running and check_alarms do.\n");
+    print(
+        "This check is deprecated and does nothing. Use check_running and check_alarms instead.\n",
+    );
     Ok(())
 }
 

@@ -42,8 +42,10 @@ pub(super) fn eval(shell: &Shell, asked: &Asked) -> Result<()> {
             });
             Ok(())
         }
-        None => Err(not_here(asked, "there is no Erlang to evaluate")
-            .next("ask the HTTP API instead: sluicectl status, sluicectl show …")),
+        None => Err(
+            not_here(asked, "SluiceMQ cannot evaluate Erlang expressions")
+                .next("use sluicectl status, sluicectl show or the HTTP API instead"),
+        ),
     }
 }
 

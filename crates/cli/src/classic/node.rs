@@ -8,7 +8,7 @@ use crate::commands::cluster;
 use crate::commands::list::node;
 use crate::commands::wait::{is_ready, until};
 use crate::failure::{Failure, Result, SOFTWARE, USAGE};
-use crate::output::cell;
+use crate::output::{cell, count_of};
 use crate::shell::{Shell, print};
 
 use super::asked::Asked;
@@ -267,9 +267,9 @@ fn forget_cluster_node(shell: &Shell, asked: &Asked) -> Result<()> {
 
 /// There is nothing to do on a node that runs: it joins by its configuration.
 fn join_cluster(_: &Shell, _: &Asked) -> Result<()> {
-    let what = "a node joins the cluster whose nodes its configuration names: set cluster.node, \
-                cluster.nodes (itself and one that is in) and cluster.secret, and start it with an \
-                empty data folder";
+    let what = "join_cluster is not supported; nodes join through their configuration: set \
+                cluster.node, cluster.nodes (this node and an existing member) and cluster.secret, \
+                then start the node with an empty data directory";
     Err(Failure::new(USAGE, what).next("sluicectl cluster nodes"))
 }
 
@@ -395,25 +395,32 @@ fn server_version(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 fn await_startup(shell: &Shell, _: &Asked) -> Result<()> {
-    until(shell, "the broker serves clients", || is_ready(shell))
+    until(shell, "the broker is ready", || is_ready(shell))
 }
 
 fn await_online_nodes(shell: &Shell, asked: &Asked) -> Result<()> {
     let [count] = asked.exactly(["count"])?;
     let count: usize = count
         .parse()
-        .map_err(|_| Failure::usage(format!("'{count}' is no number")))?;
+        .map_err(|_| Failure::usage(format!("'{count}' is not a number")))?;
     asked.banner(&format!(
         "Will wait for at least {count} nodes to join the cluster ..."
     ));
-    until(shell, &format!("{count} nodes are online"), || {
-        if !is_ready(shell)? {
-            return Ok(false);
-        }
-        let nodes = shell.client()?.get("/api/nodes")?;
-        let nodes = nodes.as_array().into_iter().flatten();
-        Ok(nodes.filter(|node| node["running"] == json!(true)).count() >= count)
-    })
+    until(
+        shell,
+        &format!(
+            "the cluster has at least {} online",
+            count_of(count, "nodes")
+        ),
+        || {
+            if !is_ready(shell)? {
+                return Ok(false);
+            }
+            let nodes = shell.client()?.get("/api/nodes")?;
+            let nodes = nodes.as_array().into_iter().flatten();
+            Ok(nodes.filter(|node| node["running"] == json!(true)).count() >= count)
+        },
+    )
 }
 
 fn set_cluster_name(shell: &Shell, asked: &Asked) -> Result<()> {
@@ -473,8 +480,8 @@ fn report(shell: &Shell, asked: &Asked) -> Result<()> {
 /// The process is its supervisor's: it starts, stops and watches it.
 fn by_signal(_: &Shell, asked: &Asked) -> Result<()> {
     Err(
-        not_here(asked, "the broker runs for as long as its process does")
-            .next("stop it with TERM (systemctl stop, docker stop), start it with sluicemq"),
+        not_here(asked, "the broker starts and stops with its process")
+            .next("stop it with SIGTERM (systemctl stop, docker stop) and start it with sluicemq"),
     )
 }
 
@@ -544,20 +551,28 @@ fn bytes(text: &str) -> Result<u64> {
 
 fn number(text: &str) -> Result<f64> {
     text.parse().map_err(|_| {
-        Failure::new(USAGE, format!("'{text}' is not a number"))
-            .next("give a share of memory such as 0.4, or `absolute` and a size such as 2GiB")
+        Failure::new(USAGE, format!("'{text}' is not a number")).next(
+            "specify a fraction of total memory such as 0.4, or `absolute` and a size \
+             such as 2GiB",
+        )
     })
 }
 
 fn by_settings(_: &Shell, asked: &Asked) -> Result<()> {
-    Err(not_here(asked, "this is a setting of the broker")
-        .next("change it in the configuration file and send HUP, or start with --set KEY=VALUE"))
+    Err(not_here(
+        asked,
+        "the log level is set by log.level in the broker's configuration",
+    )
+    .next(
+        "edit the configuration file and send SIGHUP, or start the broker with --set \
+         log.level=LEVEL",
+    ))
 }
 
 pub(super) fn not_here(asked: &Asked, why: &str) -> Failure {
     Failure::new(
         SOFTWARE,
-        format!("{} does not apply to this broker", asked.verb()),
+        format!("{} is not supported by SluiceMQ", asked.verb()),
     )
     .why(why)
 }

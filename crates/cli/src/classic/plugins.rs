@@ -33,6 +33,20 @@ const ASKED_FOR: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
 // rabbitmq: enabled_plugins
 const FILE: &str = "/etc/rabbitmq/enabled_plugins";
 
+const HELP: &str = "\
+Usage: rabbitmq-plugins COMMAND
+
+SluiceMQ's plugins are built in and always active. Other plugins cannot be loaded.
+
+Commands:
+  list [-E] [-m] [PATTERN]  List the plugins (-E: only explicitly enabled ones, -m: only names)
+  is_enabled PLUGIN...      Check that the plugins are built in
+  enable PLUGIN...          Mark plugins as explicitly enabled
+  disable PLUGIN...         Stop marking plugins as explicitly enabled
+  set PLUGIN...             Mark only these plugins as explicitly enabled
+  directories               Report that there are no plugin directories
+";
+
 /// Runs a command; the first word is the program's name.
 pub(crate) fn run(words: &[String]) -> Result<()> {
     let file = std::env::var_os("RABBITMQ_ENABLED_PLUGINS_FILE").unwrap_or_else(|| FILE.into());
@@ -49,6 +63,11 @@ fn answer(words: &[String], file: &Path) -> Result<String> {
     };
     let mut plain = words.iter().skip(1).filter(|word| !word.starts_with('-'));
     let verb = plain.next().map_or("help", String::as_str);
+    let verb = if is_set(["-h", "--help"]) {
+        "help"
+    } else {
+        verb
+    };
     let named: Vec<&str> = plain.map(String::as_str).collect();
     let quiet = is_set(["-q", "--quiet"]);
     match verb {
@@ -79,10 +98,10 @@ fn answer(words: &[String], file: &Path) -> Result<String> {
             keep(file, &left);
             Ok(named.iter().map(|name| disabled(name)).collect())
         }
-        "directories" => Ok("Plugins are built in: there are no directories of them.\n".to_owned()),
-        "help" => {
-            Ok("rabbitmq-plugins list|is_enabled|enable|disable|set|directories\n".to_owned())
+        "directories" => {
+            Ok("Plugins are built in, so there are no plugin directories.\n".to_owned())
         }
+        "help" => Ok(HELP.to_owned()),
         other => Err(Failure::new(USAGE, format!("Command '{other}' not found."))),
     }
 }
@@ -113,7 +132,10 @@ fn all_built_in(named: &[&str]) -> Result<()> {
         None => Ok(()),
         Some(missing) => Err(Failure::new(
             UNAVAILABLE,
-            format!("Plugin {missing} is not enabled, and this broker takes no plugins"),
+            format!(
+                "Plugin {missing} is not enabled: it is not built in, and SluiceMQ cannot \
+                 load plugins"
+            ),
         )
         .next("rabbitmq-plugins list")),
     }
@@ -122,7 +144,10 @@ fn all_built_in(named: &[&str]) -> Result<()> {
 /// What is built in stays: its listener is a matter of the configuration.
 fn disabled(name: &str) -> String {
     match BUILT_IN.contains(&name) {
-        true => format!("Plugin {name} is built in: it stays, and is not listed as asked for\n"),
+        true => format!(
+            "Plugin {name} is built in and stays active, but is no longer listed as \
+             explicitly enabled\n"
+        ),
         false => format!("Plugin {name} is disabled\n"),
     }
 }

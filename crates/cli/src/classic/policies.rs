@@ -62,7 +62,7 @@ fn set(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
     ));
     let number: i64 = priority
         .parse()
-        .map_err(|_| Failure::usage(format!("priority '{priority}' is no number")))?;
+        .map_err(|_| Failure::usage(format!("priority '{priority}' is not an integer")))?;
     let body = json!({
         "pattern": pattern,
         "definition": crate::arguments::json_object(definition)?,

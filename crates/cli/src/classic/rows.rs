@@ -85,10 +85,8 @@ fn text(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<String> {
             text
         }
         other => {
-            return Err(
-                Failure::new(USAGE, format!("formatter '{other}' is not known"))
-                    .next("--formatter table, json, json_stream, csv or pretty_table"),
-            );
+            return Err(Failure::new(USAGE, format!("unknown formatter '{other}'"))
+                .next("--formatter table, json, json_stream, csv or pretty_table"));
         }
     })
 }

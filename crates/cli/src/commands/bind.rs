@@ -16,23 +16,23 @@ enum To {
     Exchange,
 }
 
-/// A binding.
+/// Delete a binding.
 #[derive(Args, Debug)]
 pub(crate) struct Bind {
-    /// The exchange it leads from.
+    /// Source exchange.
     #[arg(required_unless_present = "source_option")]
     source: Option<String>,
-    /// The queue or exchange it leads to.
+    /// Destination queue or exchange.
     #[arg(required_unless_present = "destination_option")]
     destination: Option<String>,
     #[arg(long = "source", hide = true, conflicts_with = "source")]
     source_option: Option<String>,
     #[arg(long = "destination", hide = true, conflicts_with = "destination")]
     destination_option: Option<String>,
-    /// What it leads to.
+    /// Type of the destination.
     #[arg(long, value_enum, default_value = "queue")]
     to: To,
-    /// The binding key.
+    /// Binding key.
     #[arg(short, long, default_value = "", alias = "routing-key")]
     key: String,
     #[command(flatten)]
@@ -63,7 +63,7 @@ impl Bind {
 
     fn shown(&self) -> String {
         format!(
-            "binding '{}' -> '{}' by '{}'",
+            "binding '{}' -> '{}' with key '{}'",
             self.source(),
             self.destination(),
             self.key
@@ -75,8 +75,10 @@ impl Bind {
         shell
             .client()?
             .post(&self.path(shell), &body)
-            .map_err(|error| Failure::from(error).while_doing(&format!("make {}", self.shown())))?;
-        shell.say(format!("{}: made", self.shown()));
+            .map_err(|error| {
+                Failure::from(error).while_doing(&format!("create {}", self.shown()))
+            })?;
+        shell.say(format!("{}: created", self.shown()));
         Ok(())
     }
 
@@ -86,7 +88,7 @@ impl Bind {
         let between = client.get(&self.path(shell))?;
         let rows = between.as_array().map(Vec::as_slice).unwrap_or_default();
         let Some(found) = rows.iter().find(|row| self.is(row, &wanted)) else {
-            return Err(Failure::new(DATA, format!("{} is not there", self.shown()))
+            return Err(Failure::new(DATA, format!("{} not found", self.shown()))
                 .next("sluicectl list bindings"));
         };
         let key = found["properties_key"].as_str().unwrap_or("~");

@@ -5,27 +5,30 @@ use management_api::{Client, api_path, encoded};
 use serde_json::Value;
 
 use crate::failure::{Failure, Result};
+use crate::output::count_of;
 use crate::progress;
 use crate::shell::Shell;
 
-/// Closes connections.
+/// Close client connections.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Close {
-    /// One by its name.
+    /// Close one connection by name.
     #[command(alias = "connections")]
     Connection {
+        /// Connection name.
         name: String,
         #[command(flatten)]
         why: Why,
     },
-    /// All of a user.
+    /// Close all connections of a user.
     User {
+        /// User name.
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
         #[command(flatten)]
         why: Why,
     },
-    /// All, or all of the virtual host that is named.
+    /// Close all connections, or only those in --vhost.
     All {
         #[command(flatten)]
         why: Why,
@@ -34,7 +37,7 @@ pub(crate) enum Close {
 
 #[derive(Args, Debug)]
 pub(crate) struct Why {
-    /// What the clients are told.
+    /// Reason sent to the clients.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -64,11 +67,11 @@ impl Close {
             Self::User { user, why } => {
                 let client = client(shell, why.reason.as_deref())?;
                 client.delete(&api_path(["connections", "username", user]))?;
-                shell.say(format!("connections of '{user}': closed"));
+                shell.say(format!("connections of user '{user}': closed"));
             }
             Self::All { why } => {
                 let closed = all(shell, shell.vhost_named(), why.reason.as_deref())?;
-                shell.say(format!("{closed} connections closed"));
+                shell.say(format!("{} closed", count_of(closed, "connections")));
             }
         }
         Ok(())

@@ -10,17 +10,19 @@ use crate::shell::Shell;
 /// The nodes that make up the cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
-    /// The nodes, whether they run, and how many replica groups they have and lead.
+    /// List the nodes, whether they are running, and how many replica groups each hosts and leads.
     Nodes,
-    /// Lets a node in, which may be started afterwards. A new node with this cluster's secret needs
-    /// nobody's word: it asks by itself. One that was forgotten does.
+    /// Allow a node to join the cluster; it can be started afterwards.
+    ///
+    /// A new node that has the cluster's secret joins automatically. This command is needed only
+    /// for a node that was removed with `cluster forget`.
     Join {
         /// NUMBER@HOST:PORT, as in cluster.nodes.
         node: String,
     },
-    /// Forgets a node that is gone for good. Classic queues that lived on it are deleted.
+    /// Permanently remove a stopped node from the cluster. This deletes its classic queues.
     Forget {
-        /// Its number or its name.
+        /// Node number or name.
         node: String,
     },
 }
@@ -45,19 +47,19 @@ impl Cluster {
             }
             Self::Join { node } => {
                 let Some((number, address)) = node.split_once('@') else {
-                    let what = format!("'{node}' is no node: write NUMBER@HOST:PORT");
+                    let what = format!("invalid node '{node}': expected NUMBER@HOST:PORT");
                     return Err(
                         Failure::new(USAGE, what).next("sluicectl cluster join 4@10.0.0.4:25672")
                     );
                 };
                 let path = api_path(["cluster", "nodes", number]);
                 shell.client()?.put(&path, &json!({"address": address}))?;
-                shell.say(format!("node {number}: let in at {address}"));
+                shell.say(format!("node {number}: allowed to join at {address}"));
                 Ok(())
             }
             Self::Forget { node } => {
                 forget(shell, node)?;
-                shell.say(format!("node {node}: forgotten"));
+                shell.say(format!("node {node}: removed from the cluster"));
                 Ok(())
             }
         }
@@ -71,7 +73,7 @@ pub(crate) fn forget(shell: &Shell, node: &str) -> Result<()> {
         .delete(&api_path(["cluster", "nodes", node]));
     forgotten.map(|_| ()).map_err(|error| {
         Failure::from(error)
-            .while_doing(&format!("forget node '{node}'"))
+            .while_doing(&format!("remove node '{node}'"))
             .next("sluicectl cluster nodes")
     })
 }

@@ -7,10 +7,10 @@ use crate::arguments::Arguments;
 use crate::failure::Result;
 use crate::shell::print;
 
-/// Completions for a shell.
+/// Print a shell completion script.
 #[derive(Args, Debug)]
 pub(crate) struct Completions {
-    /// bash, zsh, fish, powershell or elvish.
+    /// Shell to generate completions for.
     #[arg(value_enum)]
     shell: Shell,
 }

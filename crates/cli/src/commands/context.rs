@@ -9,34 +9,39 @@ use crate::shell::Shell;
 
 use super::declare::read_secret;
 
-/// Brokers under names of your own.
+/// Manage saved connection settings (contexts).
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Keeps a broker under a name; the first one is taken into use.
+    /// Save connection settings under a name. The first context becomes the current one.
     #[command(alias = "set")]
     Add {
+        /// Context name.
         name: String,
-        /// Its HTTP API.
+        /// URL of the broker's HTTP API.
         #[arg(id = "context_url", long = "at", alias = "address", value_name = "URL")]
         at: Option<String>,
-        /// Who asks.
+        /// User to log in as.
         #[arg(long = "as", value_name = "USER")]
         login: Option<String>,
-        /// The password; read from standard input when it is `-`.
+        /// Password; use `-` to read it from standard input.
         #[arg(long = "secret", value_name = "PASSWORD")]
         secret: Option<String>,
     },
-    /// Takes a context into use; `-` goes back to the one before.
+    /// Switch to a context; `-` switches back to the previous one.
     Use {
+        /// Context name.
         #[arg(allow_hyphen_values = true)]
         name: String,
     },
-    /// Lists them.
+    /// List the saved contexts.
     #[command(alias = "ls")]
     List,
-    /// Forgets one.
+    /// Remove a saved context.
     #[command(alias = "rm")]
-    Remove { name: String },
+    Remove {
+        /// Context name.
+        name: String,
+    },
 }
 
 impl ContextCommand {
@@ -67,17 +72,17 @@ impl ContextCommand {
                     contexts.switch(name)?;
                 }
                 contexts.save()?;
-                shell.say(format!("context '{name}': kept"));
+                shell.say(format!("context '{name}': saved"));
             }
             Self::Use { name } => {
                 let name = contexts.switch(name)?;
                 contexts.save()?;
-                shell.say(format!("context '{name}': in use"));
+                shell.say(format!("switched to context '{name}'"));
             }
             Self::Remove { name } => {
                 contexts.remove(name)?;
                 contexts.save()?;
-                shell.say(format!("context '{name}': forgotten"));
+                shell.say(format!("context '{name}': removed"));
             }
             Self::List => {
                 let rows: Vec<_> = contexts

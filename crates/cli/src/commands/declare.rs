@@ -13,7 +13,7 @@ use crate::shell::Shell;
 
 use super::bind::Bind;
 
-/// Makes something, or changes it.
+/// Create or update a queue, exchange, user, policy or other object.
 #[derive(Args, Debug)]
 pub(crate) struct Declare {
     #[command(subcommand)]
@@ -22,67 +22,69 @@ pub(crate) struct Declare {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// A queue, durable unless told otherwise.
+    /// Declare a queue, durable by default.
     #[command(alias = "queues")]
     Queue {
         #[command(flatten)]
         named: Named,
-        /// classic or quorum; the virtual host's own type when not given.
+        /// Queue type: classic or quorum. Defaults to the virtual host's default queue type.
         #[arg(short, long = "type")]
         kind: Option<String>,
-        /// Whether it survives a restart.
+        /// Whether it survives a broker restart.
         #[arg(long, default_value_t = true, action = clap::ArgAction::Set)]
         durable: bool,
-        /// Goes with its last consumer.
+        /// Delete the queue when its last consumer unsubscribes.
         #[arg(long, default_value_t = false, num_args = 0..=1, default_missing_value = "true",
               action = clap::ArgAction::Set)]
         auto_delete: bool,
         #[command(flatten)]
         arguments: DeclaredArguments,
     },
-    /// An exchange, durable unless told otherwise.
+    /// Declare an exchange, durable by default.
     #[command(alias = "exchanges")]
     Exchange {
         #[command(flatten)]
         named: Named,
-        /// direct, fanout, topic, headers, …
+        /// Exchange type: direct, fanout, topic, headers, …
         #[arg(short, long = "type", default_value = "direct")]
         kind: String,
-        /// Whether it survives a restart.
+        /// Whether it survives a broker restart.
         #[arg(long, default_value_t = true, action = clap::ArgAction::Set)]
         durable: bool,
-        /// Goes with its last binding.
+        /// Delete the exchange when its last binding is removed.
         #[arg(long, default_value_t = false, num_args = 0..=1, default_missing_value = "true",
               action = clap::ArgAction::Set)]
         auto_delete: bool,
-        /// Takes nothing from publishers.
+        /// Do not allow clients to publish to the exchange directly.
         #[arg(long)]
         internal: bool,
         #[command(flatten)]
         arguments: DeclaredArguments,
     },
-    /// A binding.
+    /// Create a binding.
     #[command(alias = "bindings")]
     Binding(Bind),
-    /// A virtual host.
+    /// Create or update a virtual host.
     #[command(alias = "vhosts")]
     Vhost {
         #[command(flatten)]
         named: Named,
+        /// Description of the virtual host.
         #[arg(long)]
         description: Option<String>,
+        /// Comma-separated virtual host tags.
         #[arg(long, value_delimiter = ',')]
         tags: Vec<String>,
-        /// Type of queues that do not name one.
+        /// Queue type used when a declaration does not specify one.
         #[arg(long, value_name = "TYPE")]
         default_queue_type: Option<String>,
     },
-    /// A user.
+    /// Create or update a user.
     #[command(alias = "users")]
     User {
         #[command(flatten)]
         named: Named,
-        /// The new user's password; asked from standard input when it is `-`.
+        /// The user's password; use `-` to read it from standard input.
         #[arg(
             id = "new_password",
             long = "secret",
@@ -90,76 +92,87 @@ enum What {
             value_name = "PASSWORD"
         )]
         secret: Option<String>,
-        /// A hash instead of a password; empty for a user who logs in by certificate.
+        /// Password hash to use instead of a password; empty for a user who logs in with a
+        /// certificate.
         #[arg(long, value_name = "HASH", conflicts_with = "new_password")]
         password_hash: Option<String>,
-        /// management, policymaker, monitoring, administrator.
+        /// Comma-separated user tags: management, policymaker, monitoring, administrator.
         #[arg(long, value_delimiter = ',', alias = "tag")]
         tags: Vec<String>,
     },
-    /// What a user may do in a virtual host.
+    /// Set a user's permissions in a virtual host.
     #[command(alias = "permission")]
     Permissions {
-        /// The user.
+        /// User name.
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
+        /// Regular expression for the resources that the user may configure.
         #[arg(long, default_value = ".*", value_name = "REGEX")]
         configure: String,
+        /// Regular expression for what the user may write to.
         #[arg(long, default_value = ".*", value_name = "REGEX")]
         write: String,
+        /// Regular expression for what the user may read from.
         #[arg(long, default_value = ".*", value_name = "REGEX")]
         read: String,
     },
-    /// Which routing keys a user may use with a topic exchange.
+    /// Set the routing keys a user may use with a topic exchange.
     #[command(alias = "topic-permission")]
     TopicPermissions {
-        /// The user.
+        /// User name.
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
-        /// The exchange.
+        /// Name of the topic exchange.
         exchange: String,
+        /// Regular expression for what the user may write to.
         #[arg(long, default_value = ".*", value_name = "REGEX")]
         write: String,
+        /// Regular expression for what the user may read from.
         #[arg(long, default_value = ".*", value_name = "REGEX")]
         read: String,
     },
-    /// A policy.
+    /// Create or update a policy.
     #[command(alias = "policies")]
     Policy(PolicyBody),
-    /// A policy that others cannot go beyond.
+    /// Create or update an operator policy, whose limits policies and clients cannot exceed.
     #[command(alias = "operator-policies", alias = "operator_policy")]
     OperatorPolicy(PolicyBody),
-    /// A parameter of a virtual host.
+    /// Set a runtime parameter of a virtual host.
     #[command(alias = "parameters")]
     Parameter {
+        /// Component that the parameter belongs to.
         component: String,
+        /// Parameter name.
         name: String,
-        /// As JSON.
+        /// Value, as JSON.
         value: String,
     },
-    /// A parameter of the whole cluster.
+    /// Set a global (cluster-wide) runtime parameter.
     #[command(alias = "global-parameters", alias = "global_parameter")]
     GlobalParameter {
+        /// Parameter name.
         name: String,
-        /// As JSON, or else a text.
+        /// Value, parsed as JSON or else used as a string.
         value: String,
     },
-    /// A limit of the virtual host.
+    /// Set a virtual host limit.
     #[command(alias = "vhost-limits", alias = "vhost_limit")]
     VhostLimit {
         /// max-connections, max-queues, max-channels, max-consumers, max-unacked, …
         name: String,
+        /// Value of the limit.
         #[arg(allow_negative_numbers = true)]
         value: i64,
     },
-    /// A limit of a user.
+    /// Set a user limit.
     #[command(alias = "user-limits", alias = "user_limit")]
     UserLimit {
-        /// The user.
+        /// User name.
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
         /// max-connections, max-channels, max-queues, max-consumers, max-unacked, …
         name: String,
+        /// Value of the limit.
         #[arg(allow_negative_numbers = true)]
         value: i64,
     },
@@ -169,18 +182,20 @@ enum What {
 struct PolicyBody {
     #[command(flatten)]
     named: Named,
-    /// Regular expression that finds the names it is for.
+    /// Regular expression matching the queue or exchange names that the policy applies to.
     #[arg(long, default_value = ".*", value_name = "REGEX")]
     pattern: String,
-    /// Its keys as a JSON object.
+    /// Policy definition as a JSON object.
     #[arg(long, value_name = "JSON")]
     definition: Option<String>,
-    /// A key of its definition; the value is JSON, or else a text.
+    /// One key of the definition (repeatable). The value is parsed as JSON, or else used as a
+    /// string.
     #[arg(long = "key", short = 'k', value_name = "KEY=VALUE")]
     keys: Vec<String>,
+    /// Priority; of the matching policies, the highest applies.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     priority: i64,
-    /// queues, classic_queues, quorum_queues, exchanges, all.
+    /// What the policy applies to: queues, classic_queues, quorum_queues, exchanges or all.
     #[arg(long, default_value = "queues")]
     apply_to: String,
 }
@@ -289,7 +304,8 @@ impl Declare {
                     (None, Some(hash)) => body["password_hash"] = json!(hash),
                     (None, None) => {
                         return Err(Failure::usage("a user needs a password").next(
-                            "--secret PASSWORD, --secret - (reads it), or --password-hash HASH",
+                            "use --secret PASSWORD, --secret - (reads standard input) or \
+                             --password-hash HASH",
                         ));
                     }
                 }
@@ -303,7 +319,11 @@ impl Declare {
             } => {
                 let body = json!({"configure": configure, "write": write, "read": read});
                 let path = api_path(["permissions", vhost, user]);
-                (format!("permissions of '{user}' in '{vhost}'"), path, body)
+                (
+                    format!("permissions of user '{user}' in vhost '{vhost}'"),
+                    path,
+                    body,
+                )
             }
             What::TopicPermissions {
                 user,
@@ -314,7 +334,7 @@ impl Declare {
                 let body = json!({"exchange": exchange, "write": write, "read": read});
                 let path = api_path(["topic-permissions", vhost, user]);
                 (
-                    format!("topic permissions of '{user}' in '{vhost}'"),
+                    format!("topic permissions of user '{user}' in vhost '{vhost}'"),
                     path,
                     body,
                 )
@@ -350,7 +370,7 @@ impl Declare {
             What::VhostLimit { name, value } => {
                 let path = api_path(["vhost-limits", vhost, name]);
                 (
-                    format!("limit '{name}' of '{vhost}'"),
+                    format!("limit '{name}' of vhost '{vhost}'"),
                     path,
                     json!({"value": value}),
                 )
@@ -358,7 +378,7 @@ impl Declare {
             What::UserLimit { user, name, value } => {
                 let path = api_path(["user-limits", user, name]);
                 (
-                    format!("limit '{name}' of '{user}'"),
+                    format!("limit '{name}' of user '{user}'"),
                     path,
                     json!({"value": value}),
                 )
@@ -373,11 +393,7 @@ fn put(shell: &Shell, what: &str, path: &str, body: &Value) -> Result<()> {
         .client()?
         .put(path, body)
         .map_err(|error| Failure::from(error).while_doing(&format!("declare {what}")))?;
-    let word = if created {
-        "made"
-    } else {
-        "there, as described"
-    };
+    let word = if created { "created" } else { "up to date" };
     shell.say(format!("{what}: {word}"));
     Ok(())
 }

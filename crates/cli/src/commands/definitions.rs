@@ -9,31 +9,31 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::failure::{DATA, Failure, Result};
-use crate::output::{Format, cell};
+use crate::output::{Format, cell, count_of};
 use crate::progress;
 use crate::shell::{Shell, print};
 
-/// Exports, imports and compares definitions.
+/// Export, import and compare definitions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Definitions {
-    /// Writes definitions to a file, or to standard output.
+    /// Export definitions to a file or standard output.
     Export {
-        /// The file; `.yaml` or `.yml` is written as YAML.
+        /// Output file, or `-` for standard output. Names ending in `.yaml` or `.yml` get YAML.
         #[arg(alias = "file", default_value = "-")]
         file: String,
     },
-    /// Reads definitions from a file, or from standard input.
+    /// Import definitions from a file or standard input.
     Import {
-        /// JSON or YAML.
+        /// Definitions file (JSON or YAML), or `-` for standard input.
         #[arg(default_value = "-")]
         file: String,
-        /// Changes nothing; shows what would change.
+        /// Show what would change without changing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Shows how the broker differs from a file; exit code 65 when it does.
+    /// Compare the broker's definitions with a file; exit with code 65 if they differ.
     Diff {
-        /// JSON or YAML.
+        /// Definitions file (JSON or YAML), or `-` for standard input.
         file: String,
     },
 }
@@ -49,8 +49,11 @@ impl Definitions {
             Self::Import { file, .. } => import(shell, file),
             Self::Diff { file } => match diff(shell, file)? {
                 0 => Ok(()),
-                differences => Err(Failure::new(DATA, format!("{differences} differences"))
-                    .next(format!("sluicectl definitions import {file}"))),
+                differences => Err(Failure::new(
+                    DATA,
+                    format!("{} found", count_of(differences, "differences")),
+                )
+                .next(format!("sluicectl definitions import {file}"))),
             },
         }
     }
@@ -120,10 +123,12 @@ fn read(file: &str) -> Result<Value> {
     };
     match parsed {
         Ok(definitions) if definitions.is_object() => Ok(definitions),
-        Ok(_) => Err(Failure::new(DATA, format!("{file} holds no definitions"))
-            .why("it must be an object with lists such as queues and exchanges")
-            .next("sluicectl definitions export shows the form")),
-        Err(why) => Err(Failure::new(DATA, format!("{file} cannot be read")).why(why)),
+        Ok(_) => Err(
+            Failure::new(DATA, format!("{file} does not contain definitions"))
+                .why("expected an object with lists such as queues and exchanges")
+                .next("run sluicectl definitions export to see the format"),
+        ),
+        Err(why) => Err(Failure::new(DATA, format!("cannot parse {file}")).why(why)),
     }
 }
 
@@ -157,7 +162,7 @@ fn counted(definitions: &Value) -> String {
         .iter()
         .filter_map(|(list, _)| {
             let count = definitions[*list].as_array()?.len();
-            (count > 0).then(|| format!("{count} {}", list.replace('_', " ")))
+            (count > 0).then(|| count_of(count, &list.replace('_', " ")))
         })
         .collect();
     match counts.is_empty() {

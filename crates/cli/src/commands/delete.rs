@@ -10,7 +10,7 @@ use crate::shell::Shell;
 
 use super::bind::Bind;
 
-/// Removes something.
+/// Delete a queue, exchange, user, policy or other object.
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(subcommand)]
@@ -19,74 +19,86 @@ pub(crate) struct Delete {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// A queue with its messages.
+    /// Delete a queue and its messages.
     #[command(alias = "queues")]
     Queue {
         #[command(flatten)]
         named: Named,
-        /// Only when it has no messages.
+        /// Delete the queue only if it has no messages.
         #[arg(long)]
         if_empty: bool,
-        /// Only when it has no consumers.
+        /// Delete the queue only if it has no consumers.
         #[arg(long)]
         if_unused: bool,
-        /// Is content when there is none.
+        /// Do not fail if it does not exist.
         #[arg(long, alias = "idempotently")]
         if_there: bool,
     },
-    /// An exchange.
+    /// Delete an exchange.
     #[command(alias = "exchanges")]
     Exchange {
         #[command(flatten)]
         named: Named,
-        /// Only when nothing is bound to it.
+        /// Delete the exchange only if nothing is bound to it.
         #[arg(long)]
         if_unused: bool,
-        /// Is content when there is none.
+        /// Do not fail if it does not exist.
         #[arg(long, alias = "idempotently")]
         if_there: bool,
     },
-    /// A binding.
+    /// Delete a binding.
     #[command(alias = "bindings")]
     Binding(Bind),
-    /// A virtual host with all that is in it.
+    /// Delete a virtual host and everything in it.
     #[command(alias = "vhosts")]
     Vhost(Thing),
-    /// A user.
+    /// Delete a user.
     #[command(alias = "users")]
     User(Thing),
-    /// What a user may do in the virtual host.
+    /// Revoke a user's permissions in a virtual host.
     #[command(alias = "permission")]
     Permissions {
+        /// User name.
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
     },
-    /// Which routing keys a user may use with a topic exchange.
+    /// Clear a user's topic permissions in a virtual host.
     #[command(alias = "topic-permission")]
     TopicPermissions {
+        /// User name.
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
     },
-    /// A policy.
+    /// Delete a policy.
     #[command(alias = "policies")]
     Policy(Thing),
-    /// An operator policy.
+    /// Delete an operator policy.
     #[command(alias = "operator-policies", alias = "operator_policy")]
     OperatorPolicy(Thing),
-    /// A parameter of a virtual host.
+    /// Clear a runtime parameter of a virtual host.
     #[command(alias = "parameters")]
-    Parameter { component: String, name: String },
-    /// A parameter of the whole cluster.
+    Parameter {
+        /// Component that the parameter belongs to.
+        component: String,
+        /// Parameter name.
+        name: String,
+    },
+    /// Clear a global (cluster-wide) runtime parameter.
     #[command(alias = "global-parameters", alias = "global_parameter")]
     GlobalParameter(Thing),
-    /// A limit of the virtual host.
+    /// Clear a virtual host limit.
     #[command(alias = "vhost-limits", alias = "vhost_limit")]
-    VhostLimit { name: String },
-    /// A limit of a user.
+    VhostLimit {
+        /// Name of the limit, such as max-connections.
+        name: String,
+    },
+    /// Clear a user limit.
     #[command(alias = "user-limits", alias = "user_limit")]
     UserLimit {
+        /// User name.
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
+        /// Name of the limit, such as max-connections.
         name: String,
     },
 }
@@ -95,7 +107,7 @@ enum What {
 struct Thing {
     #[command(flatten)]
     named: Named,
-    /// Is content when there is none.
+    /// Do not fail if it does not exist.
     #[arg(long, alias = "idempotently")]
     if_there: bool,
 }
@@ -137,12 +149,16 @@ impl Delete {
             What::GlobalParameter(thing) => thing.at("global parameter", &["global-parameters"]),
             What::Permissions { user } => {
                 let path = api_path(["permissions", vhost, user]);
-                (format!("permissions of '{user}' in '{vhost}'"), path, false)
+                (
+                    format!("permissions of user '{user}' in vhost '{vhost}'"),
+                    path,
+                    false,
+                )
             }
             What::TopicPermissions { user } => {
                 let path = api_path(["topic-permissions", vhost, user]);
                 (
-                    format!("topic permissions of '{user}' in '{vhost}'"),
+                    format!("topic permissions of user '{user}' in vhost '{vhost}'"),
                     path,
                     false,
                 )
@@ -153,11 +169,11 @@ impl Delete {
             }
             What::VhostLimit { name } => {
                 let path = api_path(["vhost-limits", vhost, name]);
-                (format!("limit '{name}' of '{vhost}'"), path, false)
+                (format!("limit '{name}' of vhost '{vhost}'"), path, false)
             }
             What::UserLimit { user, name } => {
                 let path = api_path(["user-limits", user, name]);
-                (format!("limit '{name}' of '{user}'"), path, false)
+                (format!("limit '{name}' of user '{user}'"), path, false)
             }
         };
         remove(shell, &what, &path, if_there)
@@ -174,8 +190,10 @@ impl Thing {
 
 fn remove(shell: &Shell, what: &str, path: &str, if_there: bool) -> Result<()> {
     match shell.client()?.delete(path) {
-        Ok(()) => shell.say(format!("{what}: removed")),
-        Err(error) if if_there && is_missing(&error) => shell.say(format!("{what}: is not there")),
+        Ok(()) => shell.say(format!("{what}: deleted")),
+        Err(error) if if_there && is_missing(&error) => {
+            shell.say(format!("{what}: does not exist"))
+        }
         Err(error) => return Err(Failure::from(error).while_doing(&format!("delete {what}"))),
     }
     Ok(())

@@ -32,24 +32,24 @@ const WATCH: &str = r#"
 /// Brokers on this machine.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Dev {
-    /// Starts a cluster and ends it with this command.
+    /// Run a local cluster until this command is stopped.
     Cluster(Cluster),
 }
 
 /// A cluster of processes on this machine.
 #[derive(Args, Debug)]
 pub(crate) struct Cluster {
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
-    /// Folder of the nodes' data, kept for the next time; without it they begin empty in a
-    /// temporary folder.
+    /// Directory for the nodes' data, kept between runs. By default the nodes start empty in a
+    /// temporary directory.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// AMQP port of the first node, the others follow; free ports when it is not given.
+    /// AMQP port of the first node; the others use the following ports. Defaults to free ports.
     #[arg(long, value_name = "PORT")]
     amqp_port: Option<u16>,
-    /// Further settings of each node, KEY=VALUE.
+    /// Additional configuration setting for every node (repeatable).
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -81,7 +81,7 @@ impl Cluster {
         // What the nodes know each other by, new each time.
         let secret = new_secret();
         let (news, coming) = mpsc::channel();
-        let no_pipe = |error| Failure::new(SOFTWARE, format!("there is no pipe: {error}"));
+        let no_pipe = |error| Failure::new(SOFTWARE, format!("failed to create a pipe: {error}"));
         let (output, written) = io::pipe().map_err(no_pipe)?;
         let mut children = Vec::new();
         for (number, address) in (1..).zip(&addresses) {
@@ -93,8 +93,9 @@ impl Cluster {
             command.env("SLUICEMQ__CLUSTER__SECRET", &secret);
             command.stdout(written.try_clone().map_err(no_pipe)?);
             let child = command.spawn().map_err(|error| {
-                Failure::new(UNAVAILABLE, format!("{PROGRAM} does not start: {error}"))
-                    .next(format!("put {PROGRAM} beside sluicectl, or into the PATH"))
+                Failure::new(UNAVAILABLE, format!("failed to start {PROGRAM}: {error}")).next(
+                    format!("put {PROGRAM} in the same directory as sluicectl, or on the PATH"),
+                )
             })?;
             children.push((number, child));
         }
@@ -119,7 +120,7 @@ impl Cluster {
         for news in coming {
             match news {
                 News::Ready(number, line) => print(&format!("{}\n", told(number, &line))),
-                News::Ended(number, status) => eprintln!("node {number} has ended: {status}"),
+                News::Ended(number, status) => eprintln!("node {number} exited: {status}"),
             }
         }
         // All has been said; a folder that stays is in nobody's way.
@@ -165,7 +166,7 @@ fn free_addresses(count: u16) -> Result<Vec<String>> {
         addresses.collect::<io::Result<Vec<_>>>()
     });
     let addresses = addresses
-        .map_err(|error| Failure::new(SOFTWARE, format!("there is no free port: {error}")))?;
+        .map_err(|error| Failure::new(SOFTWARE, format!("failed to find a free port: {error}")))?;
     Ok(addresses.iter().map(ToString::to_string).collect())
 }
 
@@ -181,7 +182,7 @@ fn watch(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result
         .stderr(Stdio::null())
         .process_group(0)
         .spawn()
-        .map_err(|error| Failure::new(SOFTWARE, format!("sh does not start: {error}")))
+        .map_err(|error| Failure::new(SOFTWARE, format!("failed to start sh: {error}")))
 }
 
 /// Passes the node's log on and tells when it is ready.

@@ -5,20 +5,20 @@ use management_api::encoded;
 use serde_json::{Value, json};
 
 use crate::failure::Result;
-use crate::output::{Table, bytes, cell};
+use crate::output::{Table, bytes, cell, count_of};
 use crate::shell::{Shell, watch};
 
 use super::list::pause;
 
-/// What takes room on the disk, and what keeps it there.
+/// Show disk usage and the messages that prevent space from being reclaimed.
 #[derive(Args, Debug)]
 pub(crate) struct Disk {
-    /// Only this queue.
+    /// Show only this queue.
     queue: Option<String>,
-    /// Segments to name, those with the most dead bytes first.
+    /// Number of segments to list, those with the most dead bytes first.
     #[arg(short = 'n', long, default_value_t = 10)]
     count: usize,
-    /// Shows it again every so many seconds.
+    /// Refresh at this interval (2 seconds if no value is given).
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     watch: Option<f64>,
 }
@@ -57,7 +57,7 @@ impl Disk {
         for queue in queues {
             let size = |key: &str| bytes(number(queue, key));
             let segments = match queue["recovered"] == json!(false) {
-                true => "not looked into yet".to_owned(),
+                true => "not loaded yet".to_owned(),
                 false => cell(queue.get("segments")),
             };
             table.push([
@@ -95,9 +95,9 @@ impl Disk {
             "SEGMENT",
             "LIVE",
             "DEAD",
-            "OLDEST IN IT",
+            "OLDEST ENTRY",
             "PUBLISHED",
-            "IS",
+            "STATE",
             "HELD BY",
             "SINCE",
         ]);
@@ -116,7 +116,7 @@ impl Disk {
         }
         let mut text = table.to_string();
         if more > 0 {
-            text.push_str(&format!("and {more} more segments\n"));
+            text.push_str(&format!("and {}\n", count_of(more, "more segments")));
         }
         text
     }
@@ -131,7 +131,7 @@ fn holder(pin: &Value) -> String {
     let (consumer, channel) = (pin["consumer_tag"].as_str(), pin["channel"].as_str());
     match (consumer, channel) {
         (Some(consumer), Some(channel)) => format!("{consumer} on {channel}"),
-        (None, Some(channel)) => format!("a get on {channel}"),
+        (None, Some(channel)) => format!("basic.get on {channel}"),
         (Some(consumer), None) => consumer.to_owned(),
         (None, None) => String::new(),
     }
@@ -149,7 +149,7 @@ fn summary(disk: &Value) -> String {
         line(head, bytes(number(disk, key)));
     }
     let held = match disk["publishers_held"] == json!(true) {
-        true => ", PUBLISHERS ARE HELD",
+        true => ", PUBLISHERS ARE BLOCKED",
         false => "",
     };
     let limit = bytes(number(disk, "free_limit_bytes"));
@@ -161,7 +161,7 @@ fn summary(disk: &Value) -> String {
         let mut text = format!("{sign}{}/s", bytes(growth.unsigned_abs()));
         if let Some(full_in_s) = forecast["full_in_s"].as_u64() {
             let left = crate::output::duration_ms(full_in_s.saturating_mul(1000));
-            text.push_str(&format!(", publishers are held in {left}"));
+            text.push_str(&format!(", publishers will be blocked in {left}"));
         }
         line("growth", text);
     }
@@ -203,15 +203,15 @@ mod tests {
         paged out    0 B
         checkpoints  16 B
         free         5.0 GiB, limit 47.7 MiB
-        growth       1.0 MiB/s, publishers are held in 1 h 23 min
+        growth       1.0 MiB/s, publishers will be blocked in 1 h 23 min
 
         VHOST  QUEUE   LIVE     DEAD      JOURNAL  PAGED  SEGMENTS
         /      orders  2.0 KiB  17.2 MiB  512 B    0 B    2
-        /      cold    0 B      0 B       0 B      0 B    not looked into yet
+        /      cold    0 B      0 B       0 B      0 B    not loaded yet
 
-        QUEUE   SEGMENT  LIVE   DEAD     OLDEST IN IT  PUBLISHED             IS       HELD BY                              SINCE
+        QUEUE   SEGMENT  LIVE   DEAD     OLDEST ENTRY  PUBLISHED             STATE    HELD BY                              SINCE
         orders        2  300 B  8.6 MiB             9  2026-01-01T00:00:00Z  unacked  c1 on 1.2.3.4:5 -> 6.7.8.9:5672 (1)  2026-01-02T00:00:00Z
-        and 1 more segments
+        and 1 more segment
         ");
     }
 }

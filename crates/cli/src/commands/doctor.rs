@@ -4,10 +4,10 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::failure::Result;
-use crate::output::{Format, bytes};
+use crate::output::{Format, bytes, count_of};
 use crate::shell::{Shell, print};
 
-/// Risks of this broker, the greatest first.
+/// Check the broker for problems and list them, most severe first.
 #[derive(Args, Debug)]
 pub(crate) struct Doctor {}
 
@@ -116,11 +116,11 @@ impl Seen {
             of_node(node, &mut add);
         }
         if items(&self.nodes).count() == 1 {
-            let what = "the cluster has one node: its loss is the loss of the service";
+            let what = "there is only one node: if it fails, the service is unavailable";
             add(
                 Grade::Hint,
                 what.into(),
-                "run three nodes for queues that must survive one",
+                "run three nodes if queues must survive a node failure",
             );
         }
         for queue in items(&self.queues) {
@@ -128,7 +128,7 @@ impl Seen {
         }
         self.of_security(&mut add);
         if items(&self.policies).count() == 0 {
-            let what = "no policy bounds any queue: one that nobody reads may fill the disk";
+            let what = "no policy limits queue length: a queue without consumers can fill the disk";
             add(
                 Grade::Hint,
                 what.into(),
@@ -141,7 +141,7 @@ impl Seen {
     fn of_security(&self, add: &mut impl FnMut(Grade, String, &str)) {
         let guest = items(&self.users).find(|user| user["name"] == "guest");
         if guest.is_some() && self.whoami["name"] == "guest" {
-            let what = "user guest still has its well-known password, or one that tools guess";
+            let what = "user guest exists and may still have its default password";
             add(
                 Grade::Hint,
                 what.into(),
@@ -157,11 +157,12 @@ impl Seen {
         };
         if let Some(open) = listeners().find(is_open) {
             let port = &open["port"];
-            let what = format!("passwords travel in clear text: AMQP on port {port} has no TLS");
+            let what =
+                format!("passwords are sent in clear text: AMQP on port {port} does not use TLS");
             add(
                 Grade::Hint,
                 what,
-                "set listeners.amqps and a certificate, or listen on loopback",
+                "set listeners.amqps and a TLS certificate, or listen on loopback only",
             );
         }
     }
@@ -181,14 +182,14 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
         add(
             Grade::Now,
             format!("node {name} is down"),
-            "start it; see its log",
+            "check the node's log, then start it",
         );
         return;
     }
     let size = |key: &str| bytes(node[key].as_u64().unwrap_or_default());
     if node["mem_alarm"] == json!(true) {
         let what = format!(
-            "node {name} holds publishers: memory is used up ({})",
+            "node {name} is blocking publishers: memory alarm ({} used)",
             size("mem_used")
         );
         add(Grade::Now, what, "sluicectl top --by bytes");
@@ -196,12 +197,12 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
         && number(node, "mem_used") > number(node, "mem_limit") * (1.0 - SHORT)
     {
         let (used, limit) = (size("mem_used"), size("mem_limit"));
-        let what = format!("node {name} nears its memory limit: {used} of {limit}");
+        let what = format!("node {name} is close to its memory limit: {used} of {limit}");
         add(Grade::Soon, what, "sluicectl top --by bytes");
     }
     if node["disk_free_alarm"] == json!(true) {
         let what = format!(
-            "node {name} holds publishers: the disk is full ({} free)",
+            "node {name} is blocking publishers: disk alarm ({} free)",
             size("disk_free")
         );
         add(
@@ -211,7 +212,7 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
         );
     } else if number(node, "disk_free") < number(node, "disk_free_limit") * 2.0 {
         let what = format!(
-            "node {name} nears its disk limit: {} free",
+            "node {name} is close to its free disk space limit: {} free",
             size("disk_free")
         );
         add(
@@ -224,7 +225,7 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
         && number(node, "fd_used") > number(node, "fd_total") * (1.0 - SHORT)
     {
         let what = format!(
-            "node {name} nears its limit of open files: {} of {}",
+            "node {name} is close to its open file limit: {} of {}",
             node["fd_used"], node["fd_total"]
         );
         add(
@@ -236,7 +237,7 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
     if items(&node["partitions"]).count() > 0 {
         add(
             Grade::Now,
-            format!("node {name} does not see others"),
+            format!("node {name} cannot reach some other nodes"),
             "sluicectl list nodes",
         );
     }
@@ -249,25 +250,38 @@ fn of_queue(queue: &Value, add: &mut impl FnMut(Grade, String, &str)) {
     let ready = number(queue, "messages_ready");
     match queue["state"].as_str() {
         Some("down" | "crashed" | "minority" | "stopped") => {
-            let what = format!("queue '{name}' in '{vhost}' is {}", queue["state"]);
+            let what = format!(
+                "queue '{name}' in vhost '{vhost}' is in state {}",
+                queue["state"]
+            );
             add(Grade::Now, what, &why);
         }
         Some("flow") => {
             add(
                 Grade::Now,
-                format!("queue '{name}' in '{vhost}' holds its publishers"),
+                format!("queue '{name}' in vhost '{vhost}' is blocking its publishers"),
                 &why,
             );
         }
         _ => {}
     }
     if ready > 0.0 && queue["consumers"] == 0 {
-        let what = format!("queue '{name}' in '{vhost}' has {ready} messages and no consumer");
+        let what = format!(
+            "queue '{name}' in vhost '{vhost}' has {} and no consumers",
+            count_of(ready, "messages")
+        );
         add(Grade::Soon, what, &why);
     }
     if queue["durable"] == json!(false) && ready > 0.0 && queue["exclusive"] != json!(true) {
-        let what = format!("queue '{name}' in '{vhost}' is not durable: a restart empties it");
-        add(Grade::Hint, what, "declare it durable");
+        let what = format!(
+            "queue '{name}' in vhost '{vhost}' is not durable: its messages will be lost on \
+             restart"
+        );
+        add(
+            Grade::Hint,
+            what,
+            "delete the queue and declare it again as durable",
+        );
     }
 }
 
@@ -291,13 +305,13 @@ mod tests {
         let mut risks = seen.risks();
         risks.sort_by_key(|risk| risk.grade);
         insta::assert_snapshot!(text(&risks), @r"
-        NOW   node a holds publishers: the disk is full (5 B free)
+        NOW   node a is blocking publishers: disk alarm (5 B free)
               sluicectl top --by bytes; sluicectl queue disk NAME
         NOW   node b is down
-              start it; see its log
-        SOON  node a nears its memory limit: 90 B of 100 B
+              check the node's log, then start it
+        SOON  node a is close to its memory limit: 90 B of 100 B
               sluicectl top --by bytes
-        SOON  queue 'q' in '/' has 5 messages and no consumer
+        SOON  queue 'q' in vhost '/' has 5 messages and no consumers
               sluicectl queue why 'q' --vhost '/'
         ");
     }

@@ -8,13 +8,13 @@ use crate::failure::{Failure, Result, UNAVAILABLE};
 use crate::output::{Format, cell};
 use crate::shell::{Shell, print};
 
-/// What happens on the broker, as it happens.
+/// Stream broker events as they happen.
 #[derive(Args, Debug)]
 pub(crate) struct Events {
-    /// Only events whose name begins with this: queue, connection, policy, …
+    /// Show only events whose name starts with this prefix: queue, connection, policy, …
     #[arg(long = "type", value_name = "PREFIX")]
     kind: Option<String>,
-    /// Ends after so many.
+    /// Exit after this many events.
     #[arg(short, long, value_name = "COUNT")]
     count: Option<usize>,
 }
@@ -27,7 +27,7 @@ impl Events {
             Some(kind) => format!("/api/events?type={}", encoded(kind)),
         };
         let broken = |error: std::io::Error| {
-            Failure::new(UNAVAILABLE, "the stream of events broke off")
+            Failure::new(UNAVAILABLE, "the event stream was interrupted")
                 .why(error.to_string())
                 .next("sluicectl wait ready; sluicectl events")
         };

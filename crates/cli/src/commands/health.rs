@@ -7,12 +7,13 @@ use serde_json::{Value, json};
 use crate::failure::{Failure, Result, UNAVAILABLE};
 use crate::shell::Shell;
 
-/// Runs a health check.
+/// Run a health check.
 #[derive(Args, Debug)]
 pub(crate) struct HealthCheck {
-    /// alarms, local-alarms, virtual-hosts, port-listener/5672, protocol-listener/amqp,
-    /// node-is-quorum-critical, is-in-service, ready-to-serve-clients, …; and without a login
-    /// live and ready, on the port of the metrics [env: SLUICECTL_HEALTH_URL].
+    /// Check to run: alarms, local-alarms, virtual-hosts, port-listener/5672,
+    /// protocol-listener/amqp, node-is-quorum-critical, is-in-service, ready-to-serve-clients, …
+    /// The checks live and ready need no login and use the metrics port [env:
+    /// SLUICECTL_HEALTH_URL].
     #[arg(default_value = "alarms")]
     check: String,
 }
@@ -34,7 +35,7 @@ impl HealthCheck {
                 .why(reason)
                 .next("sluicectl doctor")),
             Err(ClientError::Refused { status: 404, .. }) => {
-                Err(Failure::usage(format!("there is no check '{check}'"))
+                Err(Failure::usage(format!("unknown health check '{check}'"))
                     .next("sluicectl health --help"))
             }
             Err(error) => Err(error.into()),

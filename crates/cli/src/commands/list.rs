@@ -14,25 +14,25 @@ use crate::shell::{Shell, watch};
 /// Most items of a page that the API gives.
 const PAGE_MAX: usize = 500;
 
-/// Lists objects of a kind.
+/// List queues, exchanges, connections or other objects.
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// What to list.
+    /// Kind of object to list.
     #[arg(value_enum)]
     kind: Kind,
-    /// Only names that this regular expression finds.
+    /// Show only names that match this regular expression.
     #[arg(long, value_name = "REGEX")]
     name: Option<String>,
     /// Field to sort by.
     #[arg(long, value_name = "FIELD")]
     sort: Option<String>,
-    /// Sorts the other way round.
+    /// Reverse the sort order.
     #[arg(long)]
     reverse: bool,
-    /// Shows no more than so many.
+    /// Maximum number of rows to show.
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
-    /// Shows the list again every so many seconds.
+    /// Refresh at this interval (2 seconds if no value is given).
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     watch: Option<f64>,
 }
@@ -129,7 +129,7 @@ impl List {
 /// A regular expression that a person typed.
 pub(super) fn pattern_of(pattern: &str) -> Result<fancy_regex::Regex> {
     fancy_regex::Regex::new(pattern).map_err(|error| {
-        crate::failure::Failure::usage(format!("'{pattern}' is no regular expression"))
+        crate::failure::Failure::usage(format!("invalid regular expression '{pattern}'"))
             .why(error.to_string())
     })
 }

@@ -11,13 +11,13 @@ use serde_json::{Map, Value, json};
 use crate::arguments::{json_object, key_value};
 use crate::failure::{DATA, Failure, Result};
 use crate::kinds::exchange_in_path;
-use crate::output::{Format, cell};
+use crate::output::{Format, cell, count_of};
 use crate::shell::{Shell, print};
 
-/// Publishes a message.
+/// Publish a message.
 #[derive(Args, Debug)]
 pub(crate) struct Publish {
-    /// The body; read from standard input when it is `-` or missing.
+    /// Message body; read from standard input if it is `-` or omitted.
     payload: Option<String>,
     #[arg(
         long = "payload",
@@ -26,25 +26,25 @@ pub(crate) struct Publish {
         id = "payload_option"
     )]
     payload_option: Option<String>,
-    /// The exchange; the default one when not given.
+    /// Exchange to publish to; the default exchange if omitted.
     #[arg(short = 'x', long, default_value = "")]
     exchange: String,
-    /// The routing key; a queue's name with the default exchange.
+    /// Routing key; with the default exchange, this is the queue name.
     #[arg(short, long, alias = "routing-key", default_value = "")]
     key: String,
-    /// A property by its AMQP name, such as delivery_mode=2 or message_id=a.
+    /// Message property by its AMQP name, such as delivery_mode=2 or message_id=a (repeatable).
     #[arg(long = "property", value_name = "NAME=VALUE")]
     properties: Vec<String>,
     /// All properties as a JSON object.
     #[arg(long = "properties", value_name = "JSON")]
     properties_json: Option<String>,
-    /// A header.
+    /// Message header (repeatable).
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
-    /// Publishes it so many times.
+    /// Number of times to publish the message.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Is content when no queue takes it.
+    /// Do not fail if the message is unroutable.
     #[arg(long)]
     may_be_lost: bool,
 }
@@ -71,13 +71,13 @@ impl Publish {
             bar.inc(1);
         }
         bar.finish_and_clear();
-        shell.say(format!("published {}", self.count));
+        shell.say(format!("published {}", count_of(self.count, "messages")));
         Ok(())
     }
 
     fn unroutable(&self) -> Failure {
         let (exchange, key) = (&self.exchange, &self.key);
-        Failure::new(DATA, "no queue took the message")
+        Failure::new(DATA, "the message was not routed to any queue")
             .why(format!(
                 "exchange '{exchange}' has no route for key '{key}'"
             ))
@@ -122,16 +122,16 @@ impl Publish {
 /// What becomes of messages after they were looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum AckMode {
-    /// They go back.
+    /// Requeue the messages.
     #[value(alias = "ack_requeue_true")]
     Requeue,
-    /// They are gone.
+    /// Acknowledge the messages, removing them from the queue.
     #[value(alias = "ack_requeue_false")]
     Ack,
-    /// They go back as failures, which count.
+    /// Reject and requeue the messages, which counts as a failed delivery.
     #[value(alias = "reject_requeue_true")]
     Reject,
-    /// They are dead-lettered or dropped.
+    /// Reject the messages without requeueing, so they are dead-lettered or dropped.
     #[value(alias = "reject_requeue_false")]
     Discard,
 }
@@ -147,9 +147,10 @@ impl AckMode {
     }
 }
 
-/// Takes messages out of a queue and puts them back, unless told otherwise.
+/// Fetch messages from a queue and, by default, requeue them.
 #[derive(Args, Debug)]
 pub(crate) struct Get {
+    /// Queue name.
     #[arg(required_unless_present = "queue_option")]
     queue: Option<String>,
     #[arg(
@@ -159,10 +160,10 @@ pub(crate) struct Get {
         id = "queue_option"
     )]
     queue_option: Option<String>,
-    /// Most messages.
+    /// Maximum number of messages.
     #[arg(short, long, visible_short_alias = 'n', default_value_t = 1)]
     count: u64,
-    /// What becomes of them.
+    /// What to do with the messages after fetching them.
     #[arg(long, value_enum, default_value = "requeue", alias = "ack-mode")]
     ack: AckMode,
 }
@@ -185,23 +186,26 @@ fn take(
 ) -> Result<Vec<Value>> {
     let path = api_path(["queues", vhost, queue, "get"]);
     let body = json!({"count": count, "ackmode": mode.name(), "encoding": "auto"});
-    let got = client
-        .post(&path, &body)
-        .map_err(|error| Failure::from(error).while_doing(&format!("get from queue '{queue}'")))?;
+    let got = client.post(&path, &body).map_err(|error| {
+        Failure::from(error).while_doing(&format!(
+            "get messages from queue '{queue}' in vhost '{vhost}'"
+        ))
+    })?;
     match got {
         Value::Array(messages) => Ok(messages),
         _ => Ok(Vec::new()),
     }
 }
 
-/// Takes messages out of a queue for good.
+/// Consume messages, removing them from the queue.
 #[derive(Args, Debug)]
 pub(crate) struct Consume {
+    /// Queue name.
     queue: String,
-    /// Stops after so many; goes on for ever when it is 0.
+    /// Stop after this many messages; 0 means no limit.
     #[arg(short, long, visible_short_alias = 'n', default_value_t = 0)]
     count: u64,
-    /// Ends when the queue is empty.
+    /// Stop when the queue is empty.
     #[arg(long)]
     until_empty: bool,
 }
@@ -235,26 +239,28 @@ impl Consume {
     }
 }
 
-/// Looks at messages where they are.
+/// Show messages without delivering them.
 #[derive(Args, Debug)]
 pub(crate) struct Peek {
+    /// Queue name.
     queue: String,
-    /// Passes over so many.
+    /// Number of messages to skip.
     #[arg(long, default_value_t = 0)]
     offset: u64,
-    /// Most messages.
+    /// Maximum number of messages.
     #[arg(short, long, visible_short_alias = 'n', default_value_t = 10)]
     count: u64,
-    /// Bytes of each body.
+    /// Maximum number of bytes to show of each body.
     #[arg(long, default_value_t = 200)]
     truncate: u64,
-    /// Only those that are handed out, with who has them.
+    /// Show only unacknowledged messages, with the consumers that hold them.
     #[arg(long)]
     unacked: bool,
-    /// Only dead letters of this reason: rejected, expired, maxlen, delivery_limit.
+    /// Select only messages dead-lettered for this reason: rejected, expired, maxlen or
+    /// delivery_limit.
     #[arg(long)]
     reason: Option<String>,
-    /// Only messages with this header.
+    /// Select only messages with this header (repeatable).
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
 }
@@ -276,7 +282,11 @@ impl Peek {
             path.push_str(&format!("&header={}", encoded(pair)));
         }
         let seen = shell.client()?.get(&path).map_err(|error| {
-            Failure::from(error).while_doing(&format!("look into queue '{}'", self.queue))
+            Failure::from(error).while_doing(&format!(
+                "peek at queue '{}' in vhost '{}'",
+                self.queue,
+                shell.vhost()
+            ))
         })?;
         let rows: Vec<Value> = seen.as_array().cloned().unwrap_or_default();
         let usual = [
@@ -285,8 +295,8 @@ impl Peek {
             ("BYTES", "message.payload_bytes"),
             ("EXCHANGE", "message.exchange"),
             ("KEY", "message.routing_key"),
-            ("RETURNS", "delivery_count"),
-            ("HOLDER", "consumer_tag"),
+            ("DELIVERY COUNT", "delivery_count"),
+            ("CONSUMER", "consumer_tag"),
             ("BODY", "message.payload"),
         ];
         shell.rows(&rows, &usual, "entry")
@@ -309,10 +319,10 @@ fn show_messages(shell: &Shell, messages: &[Value]) -> Result<()> {
 fn text(message: &Value) -> String {
     let field = |key: &str| cell(message.get(key));
     let mut lines = vec![format!(
-        "exchange '{}'  key '{}'  {} bytes{}",
+        "exchange '{}'  key '{}'  {}{}",
         field("exchange"),
         field("routing_key"),
-        field("payload_bytes"),
+        count_of(field("payload_bytes"), "bytes"),
         if message["redelivered"] == json!(true) {
             "  redelivered"
         } else {

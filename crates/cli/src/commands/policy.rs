@@ -11,36 +11,37 @@ use serde_json::{Value, json};
 
 use super::queue::About;
 use crate::failure::{DATA, Failure, Result};
-use crate::output::cell;
+use crate::output::{cell, count_of};
 use crate::shell::{Shell, print};
 
-/// Checks, compares and applies policy files.
+/// Check, compare and apply policy files.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Policy {
-    /// Tells what is wrong with a file, without a broker.
+    /// Validate a policy file without contacting a broker.
     Check {
-        /// The file (FILE.d beside it is read, too), or a folder of *.yaml.
+        /// Policy file (FILE.d next to it is read too), or a directory of *.yaml files.
         file: PathBuf,
     },
-    /// Shows what would change if the broker's policy files were these; changes nothing.
+    /// Show what would change if these were the broker's policy files, without changing anything.
     Plan {
-        /// As for check.
+        /// Policy file (FILE.d next to it is read too), or a directory of *.yaml files.
         file: PathBuf,
     },
-    /// Sets what the file holds and the broker has otherwise, all in one request.
+    /// Create or update the file's policies on the broker in a single request.
     Apply {
-        /// As for check.
+        /// Policy file (FILE.d next to it is read too), or a directory of *.yaml files.
         file: PathBuf,
-        /// Deletes what the file does not hold, in the virtual hosts that it names and in --vhost.
+        /// Also delete policies that are not in the file, in the virtual hosts it names and in
+        /// --vhost.
         #[arg(long)]
         prune: bool,
     },
-    /// Shows how the broker's policies differ from a file; exit code 65 when they do.
+    /// Compare the broker's policies with a file; exit with code 65 if they differ.
     Drift {
-        /// As for check.
+        /// Policy file (FILE.d next to it is read too), or a directory of *.yaml files.
         file: PathBuf,
     },
-    /// The policies of a queue, and each value that holds with where it comes from.
+    /// Show a queue's policies and the source of each effective setting.
     Why(About),
 }
 
@@ -80,7 +81,7 @@ impl Key {
             USER => "policy",
             _ => "operator policy",
         };
-        format!("{kind} {} of vhost {}", self.name, self.vhost)
+        format!("{kind} {} in vhost {}", self.name, self.vhost)
     }
 }
 
@@ -93,7 +94,7 @@ fn read(file: &Path) -> Result<Wanted> {
         let faults: Vec<String> = error.faults.iter().map(ToString::to_string).collect();
         Failure::new(DATA, format!("{} is not valid", file.display()))
             .why(faults.join("\n        "))
-            .next("config/policies.yaml shows every key")
+            .next("see config/policies.yaml for all supported keys")
     })?;
     Ok(Wanted::new(
         serde_json::to_value(files.policies)?,
@@ -134,7 +135,11 @@ impl Wanted {
     fn counted(&self) -> String {
         let defaults = self.defaults.as_array().map_or(0, Vec::len);
         let policies = self.by_key.len();
-        format!("{policies} policies, defaults of {defaults} virtual hosts")
+        format!(
+            "{}, defaults for {}",
+            count_of(policies, "policies"),
+            count_of(defaults, "virtual hosts")
+        )
     }
 }
 
@@ -183,9 +188,9 @@ fn plan_text(plan: &Value) -> String {
             _ => "policy",
         };
         let (name, vhost) = (cell(policy.get("name")), cell(policy.get("vhost")));
-        text.push_str(&format!("{sign} {kind} {name} of vhost {vhost}\n"));
+        text.push_str(&format!("{sign} {kind} {name} in vhost {vhost}\n"));
         if sign == '~' && from == to {
-            text.push_str("    becomes one that a file holds\n");
+            text.push_str("    will be managed by a policy file\n");
         }
         for (field, before, after) in fields_that_differ(from, to) {
             text.push_str(&format!("    {field}: {before} -> {after}\n"));
@@ -194,7 +199,7 @@ fn plan_text(plan: &Value) -> String {
     for (kind, key) in [("queue", "queues"), ("exchange", "exchanges")] {
         for object in items(key) {
             let (name, vhost) = (cell(object.get("name")), cell(object.get("vhost")));
-            text.push_str(&format!("~ {kind} {name} of vhost {vhost}\n"));
+            text.push_str(&format!("~ {kind} {name} in vhost {vhost}\n"));
             for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
                 let (before, after) = (&object[key][0], &object[key][1]);
                 if before != after {
@@ -337,7 +342,11 @@ fn drift(shell: &Shell, file: &Path) -> Result<()> {
                 false => "",
             };
             let next = format!("sluicectl policy apply {}{prune}", file.display());
-            Err(Failure::new(DATA, format!("{differences} differences")).next(next))
+            Err(Failure::new(
+                DATA,
+                format!("{} found", count_of(differences, "differences")),
+            )
+            .next(next))
         }
     }
 }
@@ -349,20 +358,24 @@ fn apply(shell: &Shell, file: &Path, prune: bool) -> Result<()> {
         .as_array()
         .is_some_and(|list| !list.is_empty())
     {
-        return Err(
-            Failure::new(DATA, "defaults of virtual hosts cannot be set from afar")
-                .why("they are kept by the broker's own policy files")
-                .next("put the file where the broker's key policies.path points"),
-        );
+        return Err(Failure::new(
+            DATA,
+            "virtual host defaults cannot be set through the HTTP API",
+        )
+        .why("defaults are read only from the broker's own policy files")
+        .next("copy the file to the location set by policies.path on the broker"));
     }
     let drifted = drifted(shell, &wanted)?;
     let (set, gone): (Vec<&Drifted>, Vec<&Drifted>) =
         drifted.iter().partition(|one| one.theirs.is_some());
     if let Some(held) = set.iter().find(|one| one.of_file) {
-        let what = format!("the broker's own policy files hold {}", held.key.shown());
+        let what = format!(
+            "{} is managed by the broker's own policy files",
+            held.key.shown()
+        );
         return Err(Failure::new(DATA, what)
-            .why("only those files change it; nothing was applied")
-            .next("change the file, or take the policy out of it"));
+            .why("it can be changed only in those files; nothing was applied")
+            .next("edit the broker's policy file, or remove the policy from it"));
     }
     if !set.is_empty() {
         shell
@@ -457,10 +470,10 @@ mod tests {
             "exchanges": [],
         });
         insta::assert_snapshot!(plan_text(&plan), @r"
-        ~ policy limit of vhost /
+        ~ policy limit in vhost /
             priority: 0 -> 3
-        + operator policy cap of vhost /
-        ~ queue q of vhost /
+        + operator policy cap in vhost /
+        ~ queue q in vhost /
             operator policy: none -> cap
             max-length: none -> 7
         ");

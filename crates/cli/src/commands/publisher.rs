@@ -8,12 +8,12 @@ use crate::failure::{Failure, Result};
 use crate::output::cell;
 use crate::shell::Shell;
 
-/// Questions about one publisher.
+/// Diagnose a publisher.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Publisher {
-    /// Why it is held, or that it is not.
+    /// Show whether a publisher is blocked, and why.
     Why {
-        /// A connection or a channel by its name, or by a part of its name that only it has.
+        /// Name of a connection or channel, or a unique part of the name.
         id: String,
     },
 }
@@ -24,7 +24,7 @@ impl Publisher {
         let path = api_path(["publishers", id, "why"]);
         let why = shell.client()?.get(&path).map_err(|error| {
             Failure::from(error)
-                .while_doing(&format!("ask about publisher '{id}'"))
+                .while_doing(&format!("inspect publisher '{id}'"))
                 .next("sluicectl list channels")
         })?;
         shell.answer(&why, || text(&why))

@@ -5,10 +5,11 @@ use management_api::{Client, api_path};
 
 use crate::arguments::Named;
 use crate::failure::{Failure, Result};
+use crate::output::count_of;
 use crate::progress;
 use crate::shell::Shell;
 
-/// Removes all ready messages of a queue.
+/// Remove all ready messages from a queue.
 #[derive(Args, Debug)]
 pub(crate) struct Purge {
     #[command(flatten)]
@@ -20,14 +21,25 @@ impl Purge {
         let name = self.named.get();
         let client = shell.client()?;
         let path = api_path(["queues", shell.vhost(), name]);
-        let failed = |error| Failure::from(error).while_doing(&format!("purge queue '{name}'"));
+        let failed = |error| {
+            Failure::from(error).while_doing(&format!(
+                "purge queue '{name}' in vhost '{}'",
+                shell.vhost()
+            ))
+        };
         let before = ready(client, &path).map_err(failed)?;
         // One request, which the broker works on in slices; long ones show that they go on.
-        let bar = progress::waiting(&format!("purging {before} messages"), shell.quiet());
+        let bar = progress::waiting(
+            &format!("purging {}", count_of(before, "messages")),
+            shell.quiet(),
+        );
         let purged = client.delete(&format!("{path}/contents"));
         bar.finish_and_clear();
         purged.map_err(failed)?;
-        shell.say(format!("queue '{name}': purged of {before} messages"));
+        shell.say(format!(
+            "queue '{name}': purged {}",
+            count_of(before, "messages")
+        ));
         Ok(())
     }
 }

@@ -9,14 +9,14 @@ use crate::failure::{Failure, Result};
 use crate::output::{Table, cell, duration_ms};
 use crate::shell::Shell;
 
-/// Questions about one queue.
+/// Diagnose a queue.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Queue {
-    /// What limits this queue, in one line with the figures behind it.
+    /// Explain what is limiting a queue, with the supporting statistics.
     Why(About),
-    /// The settings that hold, each with where it comes from.
+    /// Show a queue's effective settings and the source of each.
     Settings(About),
-    /// What it takes on disk, and what keeps it there.
+    /// Show a queue's disk usage and the messages that prevent space from being reclaimed.
     Disk(About),
 }
 
@@ -54,7 +54,10 @@ impl About {
         let path = api_path(["queues", shell.vhost(), name, question]);
         shell.client()?.get(&path).map_err(|error| {
             Failure::from(error)
-                .while_doing(&format!("ask about queue '{name}'"))
+                .while_doing(&format!(
+                    "inspect queue '{name}' in vhost '{}'",
+                    shell.vhost()
+                ))
                 .next("sluicectl list queues --vhost VHOST")
         })
     }
@@ -100,7 +103,7 @@ fn why_text(name: &str, why: &Value) -> String {
         text.push_str(&table.to_string());
     }
     if why["verdict"] == json!(null) {
-        text.push_str("  the broker gave no verdict\n");
+        text.push_str("  the broker returned no diagnosis\n");
     }
     text
 }

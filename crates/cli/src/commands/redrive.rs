@@ -8,35 +8,36 @@ use serde_json::{Value, json};
 
 use crate::arguments::key_value;
 use crate::failure::{DATA, Failure, Result};
-use crate::output::{Format, Table, cell};
+use crate::output::{Format, Table, cell, count_of};
 use crate::progress;
 use crate::shell::{Shell, print};
 
 /// Which messages.
 #[derive(Args, Debug)]
 struct Selection {
-    /// Only dead letters of this reason: rejected, expired, maxlen, delivery_limit.
+    /// Select only messages dead-lettered for this reason: rejected, expired, maxlen or
+    /// delivery_limit.
     #[arg(long)]
     reason: Option<String>,
-    /// Only dead letters that died in this queue.
+    /// Select only messages that were dead-lettered from this queue.
     #[arg(long, value_name = "QUEUE")]
     died_in: Option<String>,
-    /// Only messages with this header.
+    /// Select only messages with this header (repeatable).
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
-    /// Only those that died, or were published, at least so many seconds ago.
+    /// Select only messages dead-lettered or published at least this many seconds ago.
     #[arg(long, value_name = "SECONDS")]
     older_than: Option<u64>,
-    /// Only those that died, or were published, at most so many seconds ago.
+    /// Select only messages dead-lettered or published at most this many seconds ago.
     #[arg(long, value_name = "SECONDS")]
     newer_than: Option<u64>,
-    /// Moves no more than so many.
+    /// Maximum number of messages to move.
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Moves no more than so many a second.
+    /// Maximum number of messages to move per second.
     #[arg(long, value_name = "PER SECOND")]
     rate: Option<f64>,
-    /// Moves nothing; tells what would move.
+    /// Show what would be moved without moving anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -54,30 +55,30 @@ impl Selection {
     }
 }
 
-/// Moves messages to another queue or exchange.
+/// Move messages to another queue or exchange.
 #[derive(Args, Debug)]
 pub(crate) struct Move {
-    /// The queue they leave.
+    /// Source queue.
     from: String,
-    /// The queue they go to.
+    /// Destination queue.
     #[arg(required_unless_present = "exchange", conflicts_with = "exchange")]
     to: Option<String>,
-    /// The exchange they go to instead.
+    /// Destination exchange, instead of a queue.
     #[arg(short = 'x', long)]
     exchange: Option<String>,
-    /// The routing key there; their own when not given.
+    /// Routing key at the destination; defaults to each message's own routing key.
     #[arg(short, long)]
     key: Option<String>,
     #[command(flatten)]
     selection: Selection,
 }
 
-/// Sends dead letters back to where they came from.
+/// Send dead-lettered messages back to where they came from.
 #[derive(Args, Debug)]
 pub(crate) struct Redrive {
-    /// The queue of dead letters.
+    /// Dead-letter queue to take the messages from.
     queue: String,
-    /// Sends them all to this queue instead of where each came from.
+    /// Send all messages to this queue instead of where each came from.
     #[arg(long, value_name = "QUEUE")]
     to: Option<String>,
     #[command(flatten)]
@@ -114,13 +115,18 @@ fn relocate(
     selection: &Selection,
 ) -> Result<()> {
     let client = shell.client()?;
-    let failed = |error| Failure::from(error).while_doing(&format!("{verb} from queue '{queue}'"));
+    let failed = |error| {
+        Failure::from(error).while_doing(&format!(
+            "{verb} messages from queue '{queue}' in vhost '{}'",
+            shell.vhost()
+        ))
+    };
     let counts = client
         .get(&api_path(["queues", shell.vhost(), queue]))
         .map_err(failed)?;
     let total = counts["messages_ready"].as_u64().unwrap_or_default();
     let path = api_path(["queues", shell.vhost(), queue, verb]);
-    let bar = progress::bar(total, "looked at", shell.quiet());
+    let bar = progress::bar(total, "examined", shell.quiet());
     let mut request = MoveRequest {
         to,
         filter: selection.filter()?,
@@ -170,10 +176,16 @@ fn show(shell: &Shell, report: &MoveReport) -> Result<()> {
     if report.refused > 0 {
         return Err(Failure::new(
             DATA,
-            format!("{} messages stay where they are", report.refused),
+            format!(
+                "{} could not be moved",
+                count_of(report.refused, "messages")
+            ),
         )
-        .why("no queue took them, or their target refused them")
-        .next("look at them: sluicectl peek QUEUE; look at the target: sluicectl route …"));
+        .why("the destination was unroutable or rejected the publish")
+        .next(
+            "inspect the source with sluicectl peek QUEUE and the destination with sluicectl \
+             route",
+        ));
     }
     Ok(())
 }
@@ -181,7 +193,13 @@ fn show(shell: &Shell, report: &MoveReport) -> Result<()> {
 fn text(report: &MoveReport) -> String {
     let mut text = String::new();
     if report.dry_run && !report.samples.is_empty() {
-        let mut table = Table::new(["ENTRY", "REASON", "DIED IN", "TO EXCHANGE", "TO KEY"]);
+        let mut table = Table::new([
+            "ENTRY",
+            "REASON",
+            "DEAD-LETTERED FROM",
+            "TO EXCHANGE",
+            "TO KEY",
+        ]);
         for sample in &report.samples {
             let value: Value = json!(sample);
             let fields = [
@@ -202,8 +220,11 @@ fn text(report: &MoveReport) -> String {
         ..
     } = report;
     text.push_str(&match report.dry_run {
-        true => format!("{matched} of {examined} messages would move\n"),
-        false => format!("{moved} of {examined} messages moved\n"),
+        true => format!(
+            "{matched} of {} would be moved\n",
+            count_of(examined, "messages")
+        ),
+        false => format!("{moved} of {} moved\n", count_of(examined, "messages")),
     });
     text
 }
@@ -230,9 +251,9 @@ mod tests {
             ..MoveReport::default()
         };
         insta::assert_snapshot!(text(&report), @r"
-        ENTRY  REASON    DIED IN  TO EXCHANGE  TO KEY
-            7  rejected  orders                orders
-        2 of 9 messages would move
+        ENTRY  REASON    DEAD-LETTERED FROM  TO EXCHANGE  TO KEY
+            7  rejected  orders                           orders
+        2 of 9 messages would be moved
         ");
     }
 }

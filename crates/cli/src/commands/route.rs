@@ -9,16 +9,16 @@ use crate::failure::{Failure, Result};
 use crate::kinds::exchange_in_path;
 use crate::shell::Shell;
 
-/// Tells which queues a message would reach, and why.
+/// Show which queues a message would be routed to, and why.
 #[derive(Args, Debug)]
 pub(crate) struct Route {
-    /// The exchange; the default one when not given.
+    /// Exchange to publish to; the default exchange if omitted.
     #[arg(short = 'x', long, default_value = "")]
     exchange: String,
-    /// The routing key.
+    /// Routing key.
     #[arg(short, long, default_value = "", alias = "routing-key")]
     key: String,
-    /// A header.
+    /// Message header (repeatable).
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
 }
@@ -40,7 +40,7 @@ impl Route {
         })?;
         let rows = answer["queues"].as_array().cloned().unwrap_or_default();
         if rows.is_empty() {
-            shell.say("no queue would take the message");
+            shell.say("the message would not be routed to any queue");
         }
         shell.rows(&rows, &[("QUEUE", "queue"), ("WHY", "why")], "queue")
     }

@@ -10,7 +10,7 @@ use crate::shell::Shell;
 /// Shows one object.
 #[derive(Args, Debug)]
 pub(crate) struct Show {
-    /// What it is.
+    /// Kind of object to show.
     #[arg(value_enum)]
     kind: Kind,
     #[command(flatten)]
@@ -22,14 +22,15 @@ impl Show {
         let name = self.named.get();
         let Some(path) = self.kind.path_of(shell.vhost(), name) else {
             return Err(
-                Failure::usage("objects of this kind have no name of their own")
+                Failure::usage("objects of this kind have no name and can only be listed")
                     .next("sluicectl list KIND"),
             );
         };
-        let shown = shell
-            .client()?
-            .get(&path)
-            .map_err(|error| Failure::from(error).next("see what there is: sluicectl list KIND"))?;
+        let shown = shell.client()?.get(&path).map_err(|error| {
+            Failure::from(error)
+                .while_doing(&format!("show '{name}'"))
+                .next("sluicectl list KIND")
+        })?;
         shell.object(&shown)
     }
 }

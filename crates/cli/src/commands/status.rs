@@ -4,15 +4,15 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::failure::Result;
-use crate::output::{Table, bytes, cell, duration_ms};
+use crate::output::{Table, bytes, cell, count_of, duration_ms};
 use crate::shell::{Shell, watch};
 
 use super::list::pause;
 
-/// The broker at a glance.
+/// Show an overview of the broker.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// Shows it again every so many seconds.
+    /// Refresh at this interval (2 seconds if no value is given).
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     watch: Option<f64>,
 }
@@ -38,7 +38,10 @@ fn text(overview: &Value, nodes: &Value) -> String {
         "broker",
         format!("{} {}", field("product_name"), field("product_version")),
     );
-    line("speaks", format!("RabbitMQ {}", field("rabbitmq_version")));
+    line(
+        "compatible with",
+        format!("RabbitMQ {}", field("rabbitmq_version")),
+    );
     line("cluster", field("cluster_name"));
     let totals = &overview["object_totals"];
     let counts = [
@@ -48,7 +51,7 @@ fn text(overview: &Value, nodes: &Value) -> String {
         "channels",
         "consumers",
     ];
-    let counts = counts.map(|key| format!("{} {key}", cell(totals.get(key))));
+    let counts = counts.map(|key| count_of(cell(totals.get(key)), key));
     line("objects", counts.join(", "));
     let messages = &overview["queue_totals"];
     let count = |key: &str| messages[key].as_u64().unwrap_or_default();
@@ -81,7 +84,7 @@ fn text(overview: &Value, nodes: &Value) -> String {
     for listener in overview["listeners"].as_array().into_iter().flatten() {
         let part = |key: &str| cell(listener.get(key));
         let (protocol, address, port) = (part("protocol"), part("ip_address"), part("port"));
-        line("listens", format!("{protocol} on {address}:{port}"));
+        line("listener", format!("{protocol} on {address}:{port}"));
     }
     table.to_string()
 }
@@ -136,14 +139,14 @@ mod tests {
         ]);
         insta::assert_snapshot!(text(&overview, &nodes), @r"
         broker             SluiceMQ 0.1.0
-        speaks             RabbitMQ 4.3.6
+        compatible with    RabbitMQ 4.3.6
         cluster            rabbit@here
-        objects            3 queues, 7 exchanges, 2 connections, 4 channels, 1 consumers
+        objects            3 queues, 7 exchanges, 2 connections, 4 channels, 1 consumer
         messages           10 ready, 2 unacked
         rates              12.2/s published, 0.0/s delivered, 0.0/s acked
         node rabbit@here   up 1 min 1 s, memory 1.0 MiB of 1.0 GiB, disk free 5.0 GiB, MEMORY ALARM
         node rabbit@there  down
-        listens            amqp on :::5672
+        listener           amqp on :::5672
         ");
     }
 }

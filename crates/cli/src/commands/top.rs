@@ -12,15 +12,15 @@ use super::list::pause;
 /// What makes a queue the busiest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum By {
-    /// Messages ready.
+    /// Ready messages.
     Ready,
-    /// Messages handed out.
+    /// Unacknowledged messages.
     Unacked,
-    /// Messages published a second.
+    /// Messages published per second.
     In,
-    /// Messages delivered a second.
+    /// Messages delivered per second.
     Out,
-    /// Bytes of messages.
+    /// Total size of messages in bytes.
     Bytes,
 }
 
@@ -36,19 +36,19 @@ impl By {
     }
 }
 
-/// The busiest queues, again and again.
+/// Show the busiest queues, refreshing continuously.
 #[derive(Args, Debug)]
 pub(crate) struct Top {
-    /// What counts.
+    /// Metric to sort by.
     #[arg(long, value_enum, default_value = "ready")]
     by: By,
-    /// Queues to show.
+    /// Number of queues to show.
     #[arg(short = 'n', long, default_value_t = 20)]
     count: usize,
-    /// Seconds between two looks.
+    /// Seconds between refreshes.
     #[arg(short, long, default_value_t = 2.0)]
     every: f64,
-    /// Looks once.
+    /// Print once and exit.
     #[arg(long)]
     once: bool,
 }

@@ -7,29 +7,40 @@ use management_api::{ClientError, api_path};
 use serde_json::Value;
 
 use crate::failure::{Failure, Result, TEMPORARY};
+use crate::output::count_of;
 use crate::shell::Shell;
 
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Waits until something holds, no longer than `--timeout` seconds.
+/// Wait until a condition is met, for at most `--timeout` seconds.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Wait {
-    /// The broker serves clients.
+    /// Wait until the broker is ready to serve clients.
     Ready,
-    /// A queue is there.
-    Queue { name: String },
-    /// A queue has no messages, neither ready nor handed out.
-    Empty { queue: String },
-    /// A queue has at least so many consumers.
-    Consumers {
+    /// Wait until a queue exists.
+    Queue {
+        /// Queue name.
+        name: String,
+    },
+    /// Wait until a queue has no ready or unacknowledged messages.
+    Empty {
+        /// Queue name.
         queue: String,
+    },
+    /// Wait until a queue has at least COUNT consumers.
+    Consumers {
+        /// Queue name.
+        queue: String,
+        /// Minimum number to wait for.
         #[arg(default_value_t = 1)]
         count: u64,
     },
-    /// A queue has at least so many messages.
+    /// Wait until a queue has at least COUNT messages.
     Messages {
+        /// Queue name.
         queue: String,
+        /// Minimum number to wait for.
         #[arg(default_value_t = 1)]
         count: u64,
     },
@@ -42,11 +53,17 @@ impl Wait {
 
     fn what(&self) -> String {
         match self {
-            Self::Ready => "the broker serves clients".into(),
-            Self::Queue { name } => format!("queue '{name}' is there"),
+            Self::Ready => "the broker is ready".into(),
+            Self::Queue { name } => format!("queue '{name}' exists"),
             Self::Empty { queue } => format!("queue '{queue}' is empty"),
-            Self::Consumers { queue, count } => format!("queue '{queue}' has {count} consumers"),
-            Self::Messages { queue, count } => format!("queue '{queue}' has {count} messages"),
+            Self::Consumers { queue, count } => format!(
+                "queue '{queue}' has at least {}",
+                count_of(count, "consumers")
+            ),
+            Self::Messages { queue, count } => format!(
+                "queue '{queue}' has at least {}",
+                count_of(count, "messages")
+            ),
         }
     }
 
@@ -114,9 +131,9 @@ pub(crate) fn until(
             sign.finish_and_clear();
             let waited = shell.timeout().as_secs_f64();
             return Err(
-                Failure::new(TEMPORARY, format!("it did not come to pass that {what}"))
+                Failure::new(TEMPORARY, format!("timed out waiting until {what}"))
                     .why(format!("waited {waited} s"))
-                    .next("wait longer: --timeout SECONDS"),
+                    .next("try again with a longer --timeout SECONDS"),
             );
         }
         std::thread::sleep(PAUSE);

@@ -27,6 +27,17 @@ fn queues_are_listed_as_the_older_tool_lists_them() {
 }
 
 #[test]
+fn a_compatible_command_is_in_the_main_help_and_has_its_own() {
+    let stage = Stage::set();
+    assert!(stage.run("--help").ok().contains("quorum_status"));
+    for line in ["help add_user", "add_user --help", "add-user -h"] {
+        let help = stage.run(line).ok();
+        assert!(help.contains("add_user USER [PASSWORD]"), "{help}");
+        assert!(!help.contains("list_queues"), "{help}");
+    }
+}
+
+#[test]
 fn users_come_and_go_with_the_usual_words_and_codes() {
     let stage = Stage::set();
     stage.run("add_user bob pw").ok();

@@ -57,7 +57,7 @@ fn a_message_goes_in_and_comes_out() {
 fn what_no_queue_takes_is_a_failure_with_the_next_step() {
     let stage = Stage::set();
     insta::assert_snapshot!(stage.run("publish -k nowhere x").fails_with(65), @r"
-    error: no queue took the message
+    error: the message was not routed to any queue
       why:  exchange '' has no route for key 'nowhere'
       next: sluicectl route --exchange '' --key 'nowhere'
     ");
@@ -84,8 +84,8 @@ fn bindings_are_made_and_removed_by_what_they_say() {
 fn a_missing_queue_is_told_with_the_next_step() {
     let stage = Stage::set();
     insta::assert_snapshot!(stage.run("purge none").fails_with(65), @r"
-    error: could not purge queue 'none'
-      why:  what was named is not there (Not Found)
+    error: failed to purge queue 'none' in vhost '/'
+      why:  object not found
     ");
 }
 
@@ -95,14 +95,11 @@ fn a_broker_that_is_not_there_is_told_apart_from_a_wrong_password() {
     let refused = stage
         .run("status --user guest --password wrong")
         .fails_with(65);
-    assert!(
-        refused.contains("does not know this user and password"),
-        "{refused}"
-    );
+    assert!(refused.contains("wrong user name or password"), "{refused}");
     // Port 9 of the loopback: nobody listens there.
     let absent = stage.run("status --url http://127.0.0.1:9").fails_with(69);
     assert!(
-        absent.starts_with("error: no broker answers at http://127.0.0.1:9"),
+        absent.starts_with("error: cannot connect to the broker at http://127.0.0.1:9"),
         "{absent}"
     );
 }

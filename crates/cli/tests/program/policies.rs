@@ -45,15 +45,15 @@ fn a_file_is_planned_applied_and_found_in_force() {
     fs::write(stage.folder().join("p.yaml"), FILE).expect("written");
     stage.run("declare queue q1").ok();
     insta::assert_snapshot!(stage.run("policy plan p.yaml").ok(), @r"
-    + policy limit of vhost /
-    + operator policy cap of vhost /
-    ~ queue q1 of vhost /
+    + policy limit in vhost /
+    + operator policy cap in vhost /
+    ~ queue q1 in vhost /
         policy: none -> limit
         operator policy: none -> cap
         max-length: none -> 5
     ");
     let drift = stage.run("policy drift p.yaml");
-    assert!(drift.out.contains("+ policy limit of vhost /"), "{drift:?}");
+    assert!(drift.out.contains("+ policy limit in vhost /"), "{drift:?}");
     drift.fails_with(65);
 
     stage.run("policy apply p.yaml").ok();
@@ -86,7 +86,7 @@ fn what_the_file_does_not_hold_goes_only_when_pruned_and_only_where_the_file_spe
     let drift = stage.run("policy drift p.yaml");
     assert_eq!(
         drift.out.lines().next(),
-        Some("- policy old of vhost /"),
+        Some("- policy old in vhost /"),
         "{drift:?}"
     );
     let told = drift.fails_with(65);

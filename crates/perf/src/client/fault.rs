@@ -19,29 +19,32 @@ pub(crate) enum ClientFault {
     },
     #[error("the broker cancelled consumer {tag:?}; was its queue deleted?")]
     Cancelled { tag: String },
-    #[error("the broker does not speak AMQP 0-9-1: it answered {answer:?}")]
+    #[error("the broker does not support AMQP 0-9-1: it responded with {answer:?}")]
     OtherProtocol { answer: String },
 
     // The broker is not there, or no longer.
     #[error("cannot connect to {endpoint}: {source}")]
     Unreachable { endpoint: String, source: io::Error },
-    #[error("the broker dropped the connection without a close")]
+    #[error("the broker closed the socket without sending connection.close")]
     Dropped,
-    #[error("the connection broke: {0}")]
+    #[error("connection lost: {0}")]
     Broken(#[from] io::Error),
-    #[error("no answer to {question} within {seconds} s")]
+    #[error("no response to {question} within {seconds} s")]
     NoAnswer { question: String, seconds: u64 },
-    #[error("nothing heard for {seconds} s, twice the heartbeat")]
+    #[error(
+        "missed heartbeats: nothing received from the broker for {seconds} s (twice the \
+         heartbeat interval)"
+    )]
     Silent { seconds: u64 },
 
     // The broker broke the protocol.
-    #[error("the broker sent a bad frame: {0}")]
+    #[error("the broker sent an invalid frame: {0}")]
     Frame(#[from] FrameFault),
-    #[error("the broker sent a bad method: {0}")]
+    #[error("the broker sent an invalid method: {0}")]
     Method(#[from] MethodFault),
-    #[error("the broker sent a bad content header: {0}")]
+    #[error("the broker sent an invalid content header: {0}")]
     Header(#[from] ContentHeaderFault),
-    #[error("the broker sent {got} where {expected} was due")]
+    #[error("the broker sent {got}, expected {expected}")]
     Unexpected { got: String, expected: String },
     #[error(transparent)]
     Confirm(#[from] ConfirmFault),

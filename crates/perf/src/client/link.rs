@@ -67,7 +67,7 @@ impl Link {
     #[cfg(not(feature = "tls"))]
     async fn under_tls(_: TcpStream, _: &Endpoint, _: &TlsTrust) -> Result<Self, ClientFault> {
         Err(ClientFault::Tls(
-            "this build has no TLS; build it with the feature `tls`".to_owned(),
+            "this build does not support TLS; rebuild it with the `tls` feature".to_owned(),
         ))
     }
 

@@ -26,9 +26,8 @@ pub(crate) async fn connect(
     host: &str,
     trust: &TlsTrust,
 ) -> Result<TlsStream<TcpStream>, ClientFault> {
-    let name = ServerName::try_from(host.to_owned()).map_err(|_| {
-        ClientFault::Tls(format!("{host:?} is no name that a certificate can have"))
-    })?;
+    let name = ServerName::try_from(host.to_owned())
+        .map_err(|_| ClientFault::Tls(format!("{host:?} is not a valid TLS server name")))?;
     TlsConnector::from(Arc::new(config(trust)?))
         .connect(name, socket)
         .await
@@ -66,7 +65,7 @@ fn authorities(trust: &TlsTrust) -> Result<RootCertStore, ClientFault> {
     let (taken, _refused) = store.add_parsable_certificates(certificates(path)?);
     if taken == 0 {
         let path = path.display();
-        return Err(ClientFault::Tls(format!("{path} holds no certificate")));
+        return Err(ClientFault::Tls(format!("{path} contains no certificates")));
     }
     Ok(store)
 }

@@ -56,7 +56,7 @@ pub(crate) fn markdown(comparison: &Comparison) -> String {
 
 fn rows(result: &ScenarioResult) -> Vec<Vec<String>> {
     let first = result.targets.first().map_or("", |target| &target.name);
-    let mut head = vec!["figure: median (min to max)".to_owned()];
+    let mut head = vec!["metric: median (min to max)".to_owned()];
     let others = result.targets.iter().skip(1);
     head.extend(others.map(|other| format!("{first} ÷ {}", other.name)));
     head.extend(result.targets.iter().map(|target| {
@@ -130,8 +130,10 @@ fn notes(result: &ScenarioResult) -> Vec<String> {
         let findings = target.rounds.iter().filter(found).count();
         if findings > 0 {
             notes.push(format!(
-                "{} lost, duplicated, reordered or changed messages in {findings} rounds",
-                target.name
+                "{} lost, duplicated, reordered or corrupted messages in {findings} of \
+                 {} rounds",
+                target.name,
+                target.rounds.len()
             ));
         }
     }

@@ -11,19 +11,19 @@ const NAME_BYTES_MAX: usize = 255;
 const QUEUES_MAX: u32 = 100_000;
 const CONSUMERS_MAX: u32 = 100_000;
 
-/// A load without messages: the same round over and over.
+/// A workload that repeats one operation instead of sending messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Churn {
-    /// Open a connection and a channel, close both.
+    /// Open and close a connection and a channel.
     Connect,
-    /// Declare a queue, delete it.
+    /// Declare and delete a queue.
     Declare,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadOptions {
-    /// The queue; declared if it does not exist, and deleted again. With --queues, %d in it
-    /// stands for the number.
+    /// Queue name. A queue that does not exist is declared, and deleted afterwards. With --queues,
+    /// %d is replaced by the queue number.
     #[arg(
         long,
         value_name = "NAME",
@@ -31,23 +31,23 @@ pub(crate) struct LoadOptions {
         help_heading = "Queues"
     )]
     pub(crate) queue: String,
-    /// Use so many queues, numbered from 1.
+    /// Number of queues, numbered from 1.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(QUEUES_MAX)), help_heading = "Queues")]
     pub(crate) queues: u32,
-    /// Arguments of the declaration.
+    /// Optional queue arguments.
     #[arg(long, value_name = "JSON", help_heading = "Queues")]
     pub(crate) queue_args: Option<JsonTable>,
-    /// classic, quorum or stream: short for x-queue-type among the arguments.
+    /// Queue type: classic, quorum or stream. Shorthand for x-queue-type in --queue-args.
     #[arg(long, value_name = "TYPE", help_heading = "Queues")]
     pub(crate) queue_type: Option<String>,
-    /// Declare queues that do not outlive the broker.
+    /// Declare non-durable queues.
     #[arg(long, help_heading = "Queues")]
     pub(crate) transient_queues: bool,
-    /// Publish to this exchange, to which every queue is bound, so that each gets every message;
-    /// else to the queues by the default exchange.
+    /// Publish to this exchange and bind every queue to it, so that each queue gets every message.
+    /// By default, messages go through the default exchange.
     #[arg(long, value_name = "NAME", help_heading = "Queues")]
     pub(crate) exchange: Option<String>,
-    /// direct, fanout, topic, headers or another the broker knows.
+    /// Exchange type: direct, fanout, topic, headers or any other that the broker supports.
     #[arg(
         long,
         value_name = "TYPE",
@@ -56,7 +56,7 @@ pub(crate) struct LoadOptions {
         help_heading = "Queues"
     )]
     pub(crate) exchange_type: String,
-    /// Arguments of the exchange.
+    /// Optional exchange arguments.
     #[arg(
         long,
         value_name = "JSON",
@@ -64,7 +64,7 @@ pub(crate) struct LoadOptions {
         help_heading = "Queues"
     )]
     pub(crate) exchange_args: Option<JsonTable>,
-    /// The key that messages bear on the exchange.
+    /// Routing key for messages published to the exchange.
     #[arg(
         long,
         value_name = "KEY",
@@ -73,7 +73,7 @@ pub(crate) struct LoadOptions {
         help_heading = "Queues"
     )]
     pub(crate) routing_key: String,
-    /// The key that queues are bound with; the routing key when absent.
+    /// Binding key for the queues; defaults to the routing key.
     #[arg(
         long,
         value_name = "KEY",
@@ -81,7 +81,7 @@ pub(crate) struct LoadOptions {
         help_heading = "Queues"
     )]
     pub(crate) binding_key: Option<String>,
-    /// Arguments of the bindings.
+    /// Optional binding arguments.
     #[arg(
         long,
         value_name = "JSON",
@@ -89,11 +89,11 @@ pub(crate) struct LoadOptions {
         help_heading = "Queues"
     )]
     pub(crate) binding_args: Option<JsonTable>,
-    /// Delete nothing at the end.
+    /// Do not delete queues or exchanges afterwards.
     #[arg(long, help_heading = "Queues")]
     pub(crate) keep: bool,
 
-    /// Publish from so many channels; queues are shared out among them.
+    /// Number of publishing channels; the queues are divided among them.
     #[arg(
         long,
         value_name = "N",
@@ -101,13 +101,14 @@ pub(crate) struct LoadOptions {
         help_heading = "Producers"
     )]
     pub(crate) producers: u32,
-    /// Producers that share a connection.
+    /// Number of producers that share a connection.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=2_047), help_heading = "Producers")]
     pub(crate) producers_per_connection: u32,
-    /// Connections that each producer publishes on at the same time.
+    /// Number of connections that each producer publishes on concurrently.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000), conflicts_with = "producers_per_connection", help_heading = "Producers")]
     pub(crate) connections_per_producer: u32,
-    /// Bytes of a body: 16, or 16,1024 for a list taken in turn, or 16..1024 for a random range.
+    /// Body size in bytes: a single size (16), a list used in turn (16,1024) or a random range
+    /// (16..1024).
     #[arg(
         long,
         value_name = "BYTES",
@@ -121,42 +122,42 @@ pub(crate) struct LoadOptions {
     /// Mark messages persistent.
     #[arg(long, help_heading = "Producers")]
     pub(crate) persistent: bool,
-    /// Ask for unroutable messages back.
+    /// Set the mandatory flag, so that unroutable messages are returned.
     #[arg(long, help_heading = "Producers")]
     pub(crate) mandatory: bool,
-    /// A property of every message, e.g. priority=5; several times for several.
+    /// Property to set on every message, such as priority=5 (repeatable).
     #[arg(
         long = "property",
         value_name = "NAME=VALUE",
         help_heading = "Producers"
     )]
     pub(crate) properties: Vec<Property>,
-    /// Headers of every message.
+    /// Headers to set on every message.
     #[arg(long, value_name = "JSON", help_heading = "Producers")]
     pub(crate) headers: Option<JsonTable>,
-    /// Ask for confirms, and wait when so many are outstanding; 0 asks for none.
+    /// Use publisher confirms, with at most this many unconfirmed messages; 0 disables confirms.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(CONFIRM_WINDOW_MAX)), help_heading = "Producers")]
     pub(crate) confirm_window: u32,
-    /// Wait for each confirm before the next publish: short for --confirm-window 1.
+    /// Wait for each confirm before the next publish. Shorthand for --confirm-window 1.
     #[arg(long, conflicts_with = "confirm_window", help_heading = "Producers")]
     pub(crate) confirm_per_publish: bool,
-    /// Publish in transactions of so many messages; 0 in none.
+    /// Publish in transactions of this many messages; 0 disables transactions.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(crate::roles::TRANSACTION_MESSAGES_MAX)), help_heading = "Producers")]
     pub(crate) tx: u32,
-    /// Publishes per write to the socket, at most. One is what an ordinary client does.
+    /// Maximum number of publishes per socket write. Typical clients use 1.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000), help_heading = "Producers")]
     pub(crate) write_batch: u32,
-    /// Messages a second of each producer; as fast as possible when absent.
+    /// Messages per second for each producer; unlimited by default.
     #[arg(long, value_name = "N", help_heading = "Producers")]
     pub(crate) rate: Option<f64>,
 
-    /// Consume on so many channels; queues are shared out among them.
+    /// Number of consuming channels; the queues are divided among them.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=i64::from(CONSUMERS_MAX)), help_heading = "Consumers")]
     pub(crate) consumers: u32,
-    /// Consumers that share a connection.
+    /// Number of consumers that share a connection.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=2_047), help_heading = "Consumers")]
     pub(crate) consumers_per_connection: u32,
-    /// Acknowledge every N deliveries, all at once; 0 is auto-ack.
+    /// Acknowledge every N deliveries with one multiple ack; 0 uses automatic acknowledgement.
     #[arg(
         long,
         value_name = "N",
@@ -164,13 +165,13 @@ pub(crate) struct LoadOptions {
         help_heading = "Consumers"
     )]
     pub(crate) ack_every: u32,
-    /// Deliveries that may be unacknowledged; 0 sets no limit.
+    /// Maximum number of unacknowledged deliveries; 0 means no limit.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=65_535), help_heading = "Consumers")]
     pub(crate) prefetch: u32,
     /// Poll with basic.get instead of subscribing.
     #[arg(long, help_heading = "Consumers")]
     pub(crate) poll: bool,
-    /// Pause after a poll that found nothing.
+    /// Pause after a poll that returned no message.
     #[arg(
         long,
         value_name = "MS",
@@ -179,10 +180,10 @@ pub(crate) struct LoadOptions {
         help_heading = "Consumers"
     )]
     pub(crate) poll_pause: f64,
-    /// Messages a second of each consumer, at most.
+    /// Maximum messages per second for each consumer.
     #[arg(long, value_name = "N", help_heading = "Consumers")]
     pub(crate) consume_rate: Option<f64>,
-    /// Work on each message for so long before it is acknowledged.
+    /// Simulated processing time for each message before it is acknowledged.
     #[arg(
         long,
         value_name = "MICROSECONDS",
@@ -190,7 +191,7 @@ pub(crate) struct LoadOptions {
         help_heading = "Consumers"
     )]
     pub(crate) think: u64,
-    /// Send every Nth first delivery back to its queue; 0 none.
+    /// Requeue every Nth first-time delivery; 0 disables requeueing.
     #[arg(
         long,
         value_name = "N",
@@ -198,11 +199,11 @@ pub(crate) struct LoadOptions {
         help_heading = "Consumers"
     )]
     pub(crate) requeue_every: u32,
-    /// Send those back that come again, too, so that they go round for ever.
+    /// Also requeue redelivered messages, so that they cycle indefinitely.
     #[arg(long, requires = "requeue_every", help_heading = "Consumers")]
     pub(crate) requeue_again: bool,
-    /// Never settle every Nth delivery of each consumer, the first one to begin with; 0 none. They count
-    /// towards --prefetch.
+    /// Never acknowledge every Nth delivery to each consumer, starting with the first; 0 disables
+    /// this. These messages count towards --prefetch.
     #[arg(
         long,
         value_name = "N",
@@ -210,7 +211,7 @@ pub(crate) struct LoadOptions {
         help_heading = "Consumers"
     )]
     pub(crate) stuck_every: u64,
-    /// Settle each message only when so many more have come: what stays unacknowledged.
+    /// Acknowledge each message only after N more have arrived, so that N stay unacknowledged.
     #[arg(
         long,
         value_name = "N",
@@ -218,79 +219,85 @@ pub(crate) struct LoadOptions {
         help_heading = "Consumers"
     )]
     pub(crate) lag: u32,
-    /// Only so many consumers, the last ones, keep to --consume-rate and --think; all when absent.
+    /// Apply --consume-rate and --think only to the last N consumers; by default they apply to all.
     #[arg(long, value_name = "N", help_heading = "Consumers")]
     pub(crate) slow_consumers: Option<u32>,
 
-    /// Stop after so many messages, all producers together (without producers: consumed).
-    #[arg(long, value_name = "N", help_heading = "Course")]
+    /// Stop after this many messages are published in total (or consumed, if there are no
+    /// producers).
+    #[arg(long, value_name = "N", help_heading = "Run control")]
     pub(crate) messages: Option<u64>,
-    /// Stop publishing after so long. Without --messages and --time the load goes on until
+    /// Stop publishing after this long. Without --messages or --time, the run continues until
     /// interrupted.
-    #[arg(long, value_name = "SECONDS", help_heading = "Course")]
+    #[arg(long, value_name = "SECONDS", help_heading = "Run control")]
     pub(crate) time: Option<f64>,
-    /// Start consuming once so many messages were published.
-    #[arg(long, value_name = "N", help_heading = "Course")]
+    /// Start consuming after this many messages have been published.
+    #[arg(long, value_name = "N", help_heading = "Run control")]
     pub(crate) consume_after: Option<u64>,
-    /// Start consuming so long after publishing.
+    /// Start consuming this long after publishing starts.
     #[arg(
         long,
         value_name = "SECONDS",
         conflicts_with = "consume_after",
-        help_heading = "Course"
+        help_heading = "Run control"
     )]
     pub(crate) consume_delay: Option<f64>,
-    /// Start publishing so long after consuming.
-    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["consume_after", "consume_delay"], help_heading = "Course")]
+    /// Start publishing this long after consuming starts.
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["consume_after", "consume_delay"], help_heading = "Run control")]
     pub(crate) publish_delay: Option<f64>,
-    /// After publishing, wait for what is still to be consumed, so long at most; with --verify
-    /// without limit while messages arrive.
+    /// Maximum time to wait for the remaining messages after publishing ends. With --verify, there
+    /// is no limit as long as messages keep arriving.
     #[arg(
         long,
         value_name = "SECONDS",
         default_value_t = 30.0,
-        help_heading = "Course"
+        help_heading = "Run control"
     )]
     pub(crate) drain: f64,
-    /// Give up waiting when nothing arrived for so long.
+    /// Stop waiting if nothing arrives for this long.
     #[arg(
         long,
         value_name = "SECONDS",
         default_value_t = 5.0,
-        help_heading = "Course"
+        help_heading = "Run control"
     )]
     pub(crate) idle: f64,
-    /// Compare every body, and fail if a message was lost, duplicated, reordered or changed.
-    #[arg(long, help_heading = "Course")]
+    /// Check every body, and fail if a message was lost, duplicated, reordered or corrupted.
+    #[arg(long, help_heading = "Run control")]
     pub(crate) verify: bool,
-    /// Instead of messages: open connections, or declare queues, over and over, --producers at a
-    /// time.
-    #[arg(long, value_name = "KIND", help_heading = "Course")]
+    /// Repeatedly open connections or declare queues instead of sending messages; --producers sets
+    /// the concurrency.
+    #[arg(long, value_name = "KIND", help_heading = "Run control")]
     pub(crate) churn: Option<Churn>,
 }
 
 /// Flags that cannot be carried out together, or numbers that cannot be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OptionFault {
-    #[error("--{0} must be more than 0")]
+    #[error("--{0} must be greater than 0")]
     NotPositive(&'static str),
-    #[error("--confirm-window and --tx exclude each other: a channel has confirms or transactions")]
+    #[error(
+        "--confirm-window and --tx cannot be combined: a channel uses either confirms or \
+         transactions"
+    )]
     ConfirmsAndTransactions,
     #[error(
-        "--ack-every {ack_every} is more than --prefetch {prefetch}: the consumer would wait for \
-         deliveries that the broker holds back for its acks"
+        "--ack-every {ack_every} exceeds --prefetch {prefetch}: the consumer would reach \
+         its prefetch limit before sending an ack"
     )]
     AckBeyondPrefetch { ack_every: u32, prefetch: u32 },
     #[error(
-        "--lag {lag} and --ack-every {ack_every} are more than --prefetch {prefetch}: nothing more \
-         would come before something is acknowledged"
+        "--lag {lag} plus --ack-every {ack_every} exceeds --prefetch {prefetch}: the \
+         consumer would reach its prefetch limit before sending an ack"
     )]
     LagBeyondPrefetch {
         lag: u32,
         ack_every: u32,
         prefetch: u32,
     },
-    #[error("--stuck-every and --lag need acknowledgements: --ack-every must be more than 0")]
+    #[error(
+        "--stuck-every and --lag need manual acknowledgements: --ack-every must be greater than 0"
+    )]
     HeldWithoutAcks,
     #[error("--verify needs bodies of at least {IDENTITY_BYTES} bytes, for their sequence number")]
     TooSmallToVerify,
@@ -298,13 +305,13 @@ pub(crate) enum OptionFault {
     NothingToVerify,
     #[error("nothing to do: no producers and no consumers")]
     NothingToDo,
-    #[error("at most {PRODUCERS_MAX} producers (times connections per producer) can be told apart")]
+    #[error("at most {PRODUCERS_MAX} producers (times connections per producer) are supported")]
     TooManyProducers,
     #[error("the name {0:?} is longer than {NAME_BYTES_MAX} bytes")]
     NameTooLong(String),
-    #[error("--queue-type and x-queue-type among --queue-args name different types")]
+    #[error("--queue-type conflicts with x-queue-type in --queue-args")]
     TwoQueueTypes,
-    #[error("--consume-after {after} can never be reached: only {messages} messages are published")]
+    #[error("--consume-after {after} can never be reached with --messages {messages}")]
     ConsumeNever { after: u64, messages: u64 },
     #[error(transparent)]
     Argument(#[from] ArgumentFault),

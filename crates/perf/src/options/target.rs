@@ -10,28 +10,29 @@ use crate::uri::{Endpoint, UriFault};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerOptions {
-    /// The broker's process: measures its CPU, memory, system calls and fsyncs (the last as root).
+    /// Process ID of the broker, to measure its CPU, memory, system calls and fsyncs (fsyncs
+    /// require root).
     #[arg(long, value_name = "PID")]
     pub(crate) pid: Option<u32>,
-    /// The broker's data folder: measures its size.
+    /// Data directory of the broker, to measure its size.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Heartbeat interval; 0 for none.
+    /// Heartbeat interval; 0 disables heartbeats.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub(crate) heartbeat: u16,
-    /// Certificates (PEM) that may sign the broker's, for amqps: addresses; else the system's.
+    /// CA certificates (PEM) used to verify the broker for amqps:// URIs; defaults to the system's.
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// Believe any certificate.
+    /// Do not verify the broker's TLS certificate.
     #[arg(long)]
     pub(crate) tls_insecure: bool,
-    /// Our certificate chain (PEM), for brokers that ask for one.
+    /// Client certificate chain (PEM), for brokers that require one.
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// The key to our certificate (PEM).
+    /// Private key (PEM) of the client certificate.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// Threads of this tool; it shares the machine with the broker.
+    /// Number of threads for this tool, which may compete with the broker for CPU.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     pub(crate) threads: u32,
 }
@@ -62,13 +63,16 @@ pub(crate) struct Target {
 /// Why a text names no target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TargetFault {
-    #[error("{0:?} is no target; write name=amqp://host:port, then ,pid=N and ,data-dir=DIR")]
+    #[error(
+        "invalid target {0:?}: expected name=amqp://host:port, optionally followed by ,pid=N \
+         and ,data-dir=DIR"
+    )]
     Shape(String),
     #[error(transparent)]
     Uri(#[from] UriFault),
-    #[error("{0:?} is no process number")]
+    #[error("invalid process ID {0:?}")]
     Pid(String),
-    #[error("{0:?} is nothing that a target has; it has pid and data-dir")]
+    #[error("unknown target option {0:?}: expected pid or data-dir")]
     Option(String),
 }
 

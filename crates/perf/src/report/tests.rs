@@ -120,7 +120,7 @@ fn what_is_missing_after_a_cut_is_undrained_and_nothing_is_verified() {
     let report = report(&record(Drain::CutShort), &tally());
     assert!(!report.verified && !report.has_findings());
     assert_eq!((report.lost, report.undrained), (0, 490));
-    assert!(run_text(&report).contains("not verified: the drain was cut short"));
+    assert!(run_text(&report).contains("not verified: the drain timed out"));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_fault_is_told_and_verifies_nothing() {
     record.fault = Some(crate::client::ClientFault::Dropped);
     let report = report(&record, &tally());
     assert!(!report.verified);
-    assert!(report.fault.unwrap().contains("dropped the connection"));
+    assert!(report.fault.unwrap().contains("closed the socket"));
 }
 
 #[test]
@@ -143,5 +143,8 @@ fn a_tool_that_was_the_limit_says_so() {
         (before, busy)
     });
     let text = run_text(&report(&record, &tally()));
-    assert!(text.contains("the tool was the limit"), "{text}");
+    assert!(
+        text.contains("the load generator was the bottleneck"),
+        "{text}"
+    );
 }

@@ -33,7 +33,7 @@ fn write_run(out: &mut String, report: &RunReport) -> std::fmt::Result {
     broker(out, report)?;
     tool(out, report)?;
     if let Some(fault) = &report.fault {
-        writeln!(out, "broke off   {fault}")?;
+        writeln!(out, "aborted     {fault}")?;
     }
     Ok(())
 }
@@ -86,13 +86,13 @@ fn latency(out: &mut String, name: &str, percentiles: Option<Percentiles>) -> st
 
 fn exceptions(out: &mut String, report: &RunReport) -> std::fmt::Result {
     for (name, count) in [
-        ("refused", report.refused),
+        ("nacked", report.refused),
         ("returned", report.returned),
         ("unanswered", report.unanswered),
         ("requeued", report.requeued),
         ("redelivered", report.redelivered),
         ("foreign", report.foreign),
-        ("holds", report.holds),
+        ("blocked", report.holds),
         ("undrained", report.undrained),
     ] {
         if count > 0 {
@@ -105,7 +105,7 @@ fn exceptions(out: &mut String, report: &RunReport) -> std::fmt::Result {
 fn verdict(out: &mut String, report: &RunReport) -> std::fmt::Result {
     write!(
         out,
-        "lost {}   duplicated {}   reordered {}   changed {}   astray {}",
+        "lost {}   duplicated {}   reordered {}   corrupted {}   misrouted {}",
         report.lost, report.duplicated, report.reordered, report.corrupted, report.astray
     )?;
     match &report.unverified {
@@ -114,7 +114,7 @@ fn verdict(out: &mut String, report: &RunReport) -> std::fmt::Result {
     }
     if !report.lost_examples.is_empty() {
         let examples = report.lost_examples.join(" ");
-        writeln!(out, "lost, as queue/producer/sequence: {examples}")?;
+        writeln!(out, "lost messages (queue/producer/sequence): {examples}")?;
     }
     Ok(())
 }
@@ -124,7 +124,7 @@ fn broker(out: &mut String, report: &RunReport) -> std::fmt::Result {
     let identity = &broker.identity;
     write!(out, "broker      {} {}", identity.product, identity.version)?;
     if let Some(us) = broker.cpu_us_per_message {
-        write!(out, "   {us:.2} µs CPU a message")?;
+        write!(out, "   {us:.2} µs CPU per message")?;
     }
     if let (Some(rss), Some(peak)) = (broker.rss_bytes, broker.rss_peak_bytes) {
         let (rss, peak) = (rss as f64 / MEBIBYTE, peak as f64 / MEBIBYTE);
@@ -142,7 +142,7 @@ fn broker(out: &mut String, report: &RunReport) -> std::fmt::Result {
         write!(out, "   {fsyncs} fsyncs")?;
     }
     if let Some(disk) = broker.disk_bytes {
-        write!(out, "   folder {:.0} MiB", disk as f64 / MEBIBYTE)?;
+        write!(out, "   data directory {:.0} MiB", disk as f64 / MEBIBYTE)?;
     }
     writeln!(out)
 }
@@ -151,11 +151,14 @@ fn tool(out: &mut String, report: &RunReport) -> std::fmt::Result {
     let tool = &report.tool;
     write!(out, "tool        sluicemq-perf {}", tool.version)?;
     if let (Some(us), Some(percent)) = (tool.cpu_us_per_message, tool.cpu_percent) {
-        write!(out, "   {us:.2} µs CPU a message, {percent:.0} % of a core")?;
+        write!(
+            out,
+            "   {us:.2} µs CPU per message, {percent:.0} % of a core"
+        )?;
         if percent >= 95.0 * f64::from(tool.threads) {
             write!(
                 out,
-                ": the tool was the limit, try --threads or --write-batch"
+                ": the load generator was the bottleneck, try --threads or --write-batch"
             )?;
         }
     }

@@ -260,7 +260,7 @@ impl Consumer {
             }
             other => {
                 let got = format!("{other:?}");
-                return Err(ClientFault::unexpected(got, "an answer to a consumer"));
+                return Err(ClientFault::unexpected(got, "a method for a consumer"));
             }
         }
         Ok(())
@@ -448,7 +448,7 @@ impl Consumer {
 fn queue_of(consumer_tag: &[u8]) -> Result<u32, ClientFault> {
     let tag = String::from_utf8_lossy(consumer_tag);
     tag.parse()
-        .map_err(|_| ClientFault::unexpected(&*tag, "one of our consumer tags"))
+        .map_err(|_| ClientFault::unexpected(&*tag, "a known consumer tag"))
 }
 
 #[cfg(test)]

@@ -228,7 +228,10 @@ impl Publisher {
         turn: &mut Turn<'_>,
     ) -> Result<(), ClientFault> {
         let Answers::Confirms(window) = &mut self.answers else {
-            return Err(ClientFault::unexpected("a confirm", "none was asked for"));
+            return Err(ClientFault::unexpected(
+                "a confirm",
+                "none (confirms are not enabled)",
+            ));
         };
         let now_ns = turn.now_ns;
         let tally = &mut *turn.tally;
@@ -248,7 +251,10 @@ impl Publisher {
         turn: &mut Turn<'_>,
     ) -> Result<(), ClientFault> {
         let Answers::Confirms(window) = &mut self.answers else {
-            return Err(ClientFault::unexpected("a nack", "none was asked for"));
+            return Err(ClientFault::unexpected(
+                "a nack",
+                "none (confirms are not enabled)",
+            ));
         };
         let counts = &mut turn.tally.counts;
         let (record, first_sequence) = (&mut self.record, self.first_sequence);
@@ -273,7 +279,7 @@ impl Publisher {
             }
             other => {
                 let got = format!("{other:?}");
-                return Err(ClientFault::unexpected(got, "an answer to a publish"));
+                return Err(ClientFault::unexpected(got, "a response to a publish"));
             }
         }
         Ok(())

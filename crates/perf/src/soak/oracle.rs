@@ -117,7 +117,7 @@ impl Oracle {
                     "lost"
                 } else if known & KEPT != 0 && sequence >= account.published {
                     judgement.invented += 1;
-                    "invented"
+                    "never published"
                 } else {
                     continue;
                 };
@@ -217,7 +217,7 @@ impl Oracle {
         let wrong = if before & SETTLED != 0 {
             "acknowledged and delivered again"
         } else if before & CAME_UNMARKED != 0 && !sighting.redelivered {
-            "delivered again without the mark"
+            "delivered again without the redelivered flag"
         } else {
             return;
         };
