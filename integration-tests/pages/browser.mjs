@@ -67,16 +67,16 @@ try {
   await step('declare a queue', async () => {
     await page.getByRole('link', { name: 'Queues' }).click();
     await send('Declare a queue', { Name: QUEUE }, 'Declare');
-    await page.getByRole('link', { name: `${QUEUE} is declared` }).click();
-    await sees('nothing comes in and nobody consumes');
+    await page.getByRole('link', { name: `Queue ${QUEUE} declared` }).click();
+    await sees('the queue is empty and has no consumers');
   });
   await step('publish a message', async () => {
     const form = await send('Publish a message', { Payload: PAYLOAD, 'Headers (JSON)': '{"shop": "é"}' }, 'Publish');
     await form.getByText('Published', { exact: true }).waitFor();
-    await sees('no consumer: 1 message waits');
+    await sees('no consumers: 1 message ready');
   });
   await step('look at it', async () => {
-    const form = await send('Look at messages where they are', {}, 'Look');
+    const form = await send('Peek at messages without removing them', {}, 'Peek');
     const shown = await form.locator('pre').textContent();
     if (shown !== PAYLOAD) {
       throw new Error(`the payload is shown as ${shown}`);
