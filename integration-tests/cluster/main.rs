@@ -3,6 +3,7 @@
 
 mod across;
 mod backlogs;
+mod backup;
 mod clients;
 mod coming_back;
 mod conversion;
@@ -19,6 +20,7 @@ mod in_hand;
 mod invariants;
 mod link_security;
 mod links;
+mod lost_files;
 mod machines;
 mod maintenance;
 mod members;

@@ -286,7 +286,10 @@ fn limits_of_memory_and_disk_change_while_the_broker_runs() {
             ("disk: {free_limit: 1000TiB}", "low on disk"),
         ] {
             settings.write(text);
-            log_has(&broker, &format!("{} alarm set: publishers are blocked", &reason[7..]));
+            log_has(
+                &broker,
+                &format!("{} alarm set: publishers are blocked", &reason[7..]),
+            );
             publisher.put("q", "x");
             let (blocked, _) = publisher.connection().wait_for(0, &["connection.blocked"]);
             assert_eq!(blocked.text(0), reason);

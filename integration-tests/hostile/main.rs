@@ -87,7 +87,10 @@ fn withstands(attack: fn(SocketAddr, &mut SmallRng)) {
         );
         let said = broker.stderr_tail();
         // The words of the broker's panic hook.
-        assert!(!said.contains("task panicked"), "the broker panicked:\n{said}");
+        assert!(
+            !said.contains("task panicked"),
+            "the broker panicked:\n{said}"
+        );
     });
 }
 

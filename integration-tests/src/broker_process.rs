@@ -369,10 +369,20 @@ impl BrokerProcess {
     /// Runs a subcommand with this broker's settings, which must succeed; returns what it prints.
     #[track_caller]
     pub fn run_task(&self, task: &str) -> String {
-        let output = self.command().arg(task).stdout(Stdio::piped()).output();
-        let output = output.expect("The broker's binary must start.");
+        let output = self.try_task(&[task]);
         assert!(output.status.success(), "{task}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Runs a subcommand and its arguments with this broker's settings.
+    #[track_caller]
+    pub fn try_task(&self, arguments: &[&str]) -> Output {
+        let output = self
+            .command()
+            .args(arguments)
+            .stdout(Stdio::piped())
+            .output();
+        output.expect("The broker's binary must start.")
     }
 
     /// Exchanges the data directories of two brokers that have ended.

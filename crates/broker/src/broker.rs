@@ -8,7 +8,6 @@ use broker_core::Refusal;
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, Metadata, MetadataChange, Outcome, QueueGone};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
-use storage::Storage;
 
 use crate::apply::QueueGroup;
 use crate::clock;
@@ -138,8 +137,7 @@ impl Broker {
             path: options.data_dir.clone(),
             source,
         })?;
-        let (storage, recovery) = Storage::open(&options.data_dir, options.storage.clone())
-            .map_err(|error| crate::loss::explain(&options.data_dir, error))?;
+        let (storage, recovery) = crate::loss::open_storage(&options)?;
         let node = Arc::new_cyclic(|me| Node::new(me.clone(), options, storage));
         let replayed = recovery::recover(&node, recovery)?;
         let failing = node.me.clone();

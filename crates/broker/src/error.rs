@@ -86,6 +86,9 @@ pub enum OpenError {
         /// The number in the configuration.
         configured: u64,
     },
+    /// `sluicemq restore` failed or was interrupted.
+    #[error("the restore of a backup into the data directory has not finished")]
+    UnfinishedRestore,
     /// The cluster id cannot be stored.
     #[error(transparent)]
     Identity(#[from] cluster::IdentityError),

@@ -7,6 +7,7 @@
 mod access;
 mod ages;
 mod apply;
+mod backup;
 mod bounds;
 mod broker;
 mod channel;
@@ -15,6 +16,7 @@ mod clock;
 mod content;
 mod conversion;
 mod counters;
+mod data_dir;
 mod dead_letterer;
 mod delayed;
 mod deliver;
@@ -49,6 +51,7 @@ mod queue;
 mod queue_home;
 mod record;
 mod recovery;
+mod refetch;
 mod replication;
 mod replies;
 mod route;
@@ -65,6 +68,8 @@ mod touched;
 mod until;
 mod warming;
 
+pub use backup::restore::{RestoreAs, RestoreError, restore};
+pub use backup::{Backup, BackupError};
 pub use broker::Broker;
 pub use channel::{
     BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GotMessage,

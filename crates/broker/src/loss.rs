@@ -1,17 +1,22 @@
-//! Says which queues the loss of a data file affects, and accepts the loss on a lone node.
+//! Says which queues the loss of a data file affects, and accepts the loss.
 //!
-//! A member of a cluster never accepts one: it would vote without what it has acknowledged.
+//! A standalone node continues with its remaining files. A cluster member cannot, because it would
+//! vote without what it has acknowledged; `refetch` repairs it.
 
 use std::path::{Path, PathBuf};
 
 use broker_core::metadata::{Metadata, QueueId, QueueRecord};
 use broker_core::queue::EntryId;
-use storage::{Checked, Found, Loss, LostFile, Repair, StorageError, StoreId};
+use storage::{Checked, Found, Loss, LostFile, Recovery, Repair, Storage, StorageError, StoreId};
 
 use crate::apply::index_of;
+use crate::data_dir::RESTORING;
 use crate::delayed;
 use crate::durability::stream_of;
 use crate::error::OpenError;
+use crate::options::BrokerOptions;
+use crate::refetch;
+use crate::replication::identity;
 use crate::stored_state::StoredState;
 
 /// The most queues that are named for one file, and the most files in one error.
@@ -23,9 +28,9 @@ pub enum AcceptError {
     /// The directory is in use, cannot be read or written, or is damaged in another way.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The directory belongs to a member of a cluster.
+    /// The directory belongs to a cluster of one node, whose log cannot have gaps.
     #[error(
-        "the data directory belongs to a member of a cluster, which must not run with incomplete data"
+        "the data directory belongs to the only member of its cluster, so no peer has its data"
     )]
     Clustered,
     /// Without the metadata, the remaining messages cannot be assigned to their queues.
@@ -42,14 +47,14 @@ pub struct AcceptedLoss {
     pub set_aside: Vec<PathBuf>,
 }
 
-/// Makes the data directory of a stopped lone node open again without the files that were lost.
+/// Makes the data directory of a stopped node open again without the files that were lost.
 ///
 /// # Errors
 /// See [`AcceptError`].
 pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptError> {
     let (known, checked) = StoredState::read(dir, None)?;
     if known.is_clustered {
-        return Err(AcceptError::Clustered);
+        return accept_on_member(dir, &known, &checked);
     }
     if !known.metadata_readable {
         return Err(AcceptError::Metadata);
@@ -62,6 +67,55 @@ pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptError> {
         lost: describe(&known, &checked.losses),
         set_aside: storage::accept_loss(dir, &repair)?,
     })
+}
+
+fn accept_on_member(
+    dir: &Path,
+    known: &StoredState,
+    checked: &Checked,
+) -> Result<AcceptedLoss, AcceptError> {
+    let mut lost = describe(known, &checked.losses);
+    let damage = storage::check(dir, |_| {})?.damage.into_iter();
+    lost.extend(damage.map(|damage| format!("{}: {}", damage.path.display(), damage.what)));
+    if !known.metadata_readable || !known.unreadable_states.is_empty() {
+        lost.push("stored definitions or queue states cannot be read".to_owned());
+    }
+    if lost.is_empty() {
+        return Ok(AcceptedLoss::default());
+    }
+    if known.is_only_member() {
+        return Err(AcceptError::Clustered);
+    }
+    let set_aside = Vec::from_iter(refetch::repair(dir, known, checked)?);
+    Ok(AcceptedLoss { lost, set_aside })
+}
+
+/// Opens the storage. A cluster member that has lost only replicated data is repaired first.
+pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery), OpenError> {
+    let dir = &options.data_dir;
+    if dir.join(RESTORING).exists() {
+        return Err(OpenError::UnfinishedRestore);
+    }
+    refetch::finish(dir)?;
+    let error = match Storage::open(dir, options.storage.clone()) {
+        Ok(opened) => return Ok(opened),
+        Err(error) => explain(dir, error),
+    };
+    let member = options.cluster.as_ref().filter(|cluster| !cluster.alone);
+    let (Some(member), OpenError::Lost { .. }) = (member, &error) else {
+        return Err(error);
+    };
+    // Refuses the directory of another node.
+    identity::load(dir, member.node)?;
+    let Ok(Some(set_aside)) = refetch::repair_if_lossless(dir, member.node)
+        .inspect_err(|error| tracing::warn!(%error, "failed to repair the data directory"))
+    else {
+        return Err(error);
+    };
+    tracing::error!(%error, set_aside = %set_aside.display(),
+        "data files are lost; this node fetches definitions and quorum queues from its peers. \
+         Delete the set-aside directory once it has caught up");
+    Ok(Storage::open(dir, options.storage.clone())?)
 }
 
 /// Queues are numbered in the order of their declarations. After a lost declaration, later
@@ -106,7 +160,7 @@ fn has_lost_checkpoints(checked: &Checked) -> bool {
 }
 
 /// Adds the affected queues to an error about lost files; other errors stay as they are.
-pub(crate) fn explain(dir: &Path, error: StorageError) -> OpenError {
+fn explain(dir: &Path, error: StorageError) -> OpenError {
     let StorageError::Lost(losses) = &error else {
         return OpenError::Storage(error);
     };

@@ -19,6 +19,7 @@ use storage::{Location, Run, Storage, StoreId, Tier};
 use tokio::runtime::Handle;
 
 use crate::ages::Ages;
+use crate::backup::BackupSource;
 use crate::content::{Content, LoadedBlob};
 use crate::counters::Counters;
 use crate::dead_letterer::{self, LettersUnderWay};
@@ -88,6 +89,7 @@ pub(crate) struct Node {
     /// Queues whose dead letters are held.
     holding_dead_letters: Mutex<FxHashSet<QueueId>>,
     pub(crate) warming: Warming,
+    pub(crate) backup: BackupSource,
     pub(crate) disk_space: DiskSpace,
     pub(crate) ages: Ages,
     pub(crate) leftovers: Leftovers,
@@ -141,6 +143,7 @@ impl Node {
             death_log: DeathLog::default(),
             holding_dead_letters: Mutex::default(),
             warming: Warming::default(),
+            backup: BackupSource::default(),
             disk_space: DiskSpace::default(),
             ages: Ages::default(),
             leftovers: Leftovers::default(),

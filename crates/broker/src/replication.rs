@@ -11,6 +11,7 @@ mod alarms;
 mod attachment;
 mod attachments;
 mod away;
+mod backup;
 mod balance;
 pub(crate) mod calls;
 pub(crate) mod enquiry;
@@ -56,6 +57,7 @@ pub(crate) use self::away::{AwayLane, AwayReceipt, message_bytes, refused_places
 pub(crate) use self::calls::{CallError, RemoteGot};
 pub(crate) use self::roll_call::RollCall;
 use crate::apply::QueueGroup;
+use crate::data_dir::{self, RESTORED};
 use crate::durability::{METADATA_STREAM, stream_of};
 use crate::error::OpenError;
 use crate::files::Files;
@@ -280,10 +282,15 @@ impl Replication {
         self.identity.get_or_init(|| identity);
         let streams = (1..=options.groups).map(stream_of).chain([METADATA_STREAM]);
         let mut logs = self.logs.lock();
+        let is_restored = options.data_dir.join(RESTORED).exists();
         for stream in streams {
             let saved = recovery.checkpoint(control_store(stream))?;
             let saved = saved.as_ref().map(|saved| &saved.blob[..]);
-            logs.insert(stream, ReplayedLog::new(stream, saved)?);
+            let mut log = ReplayedLog::new(stream, saved)?;
+            if is_restored {
+                log.mark_restored();
+            }
+            logs.insert(stream, log);
         }
         Ok(())
     }
@@ -341,6 +348,16 @@ impl Replication {
     ) -> Result<(), OpenError> {
         let runtime = tokio::runtime::Handle::current();
         let options = &self.options;
+        let dir = &node.options.data_dir;
+        let is_restored = dir.join(RESTORED).exists();
+        if is_restored {
+            tracing::warn!(
+                "this node's data was restored or repaired; it votes once it has caught up, \
+                 which requires all other nodes to run"
+            );
+            // The groups log this before anything can flush a full journal.
+            journal.overdraw_once();
+        }
         if options.alone {
             // It has most likely filled up while the majority was missing.
             journal.overdraw_once();
@@ -389,6 +406,13 @@ impl Replication {
             }
             let set = set && self.groups.set(groups).is_ok();
             debug_assert!(set, "the groups are opened once");
+            if is_restored {
+                data_dir::unmark(dir, RESTORED).map_err(|source| storage::StorageError::Io {
+                    doing: "remove",
+                    path: dir.join(RESTORED),
+                    source,
+                })?;
+            }
             tokio::spawn(roster::tend(node.me.clone()));
             if options.alone {
                 tokio::spawn(roster::forget_others(node.me.clone()));

@@ -8,8 +8,9 @@ use std::sync::Weak;
 
 use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
-use storage::{Checked, FileId, Found, StorageError, StoreId};
+use storage::{Checked, FileId, Found, StorageError, StoreId, StreamId};
 
+use crate::data_dir::IDENTITY;
 use crate::durability::METADATA_STREAM;
 use crate::files::METADATA_STORE;
 use crate::ledger::Checkpoint;
@@ -24,6 +25,8 @@ pub(crate) struct StoredState {
     pub(crate) metadata_readable: bool,
     /// Whether a member of a cluster wrote the directory.
     pub(crate) is_clustered: bool,
+    /// The last known voters of each replica group, by its control stream.
+    voters: HashMap<StreamId, Vec<u64>>,
     /// The index of the last change of the metadata, and whether one before it was skipped.
     metadata_index: u64,
     has_metadata_gap: bool,
@@ -36,6 +39,8 @@ pub(crate) struct StoredState {
 
 impl StoredState {
     fn new(dir: &Path) -> Self {
+        // An interrupted conversion leaves an identity beside standalone checkpoints.
+        let has_checkpoints = dir.join("checkpoints").exists();
         Self {
             metadata: MetadataStore::new(
                 BrokerOptions::new(dir).fresh_metadata(),
@@ -43,7 +48,8 @@ impl StoredState {
                 None,
             ),
             metadata_readable: true,
-            is_clustered: false,
+            is_clustered: dir.join(IDENTITY).exists() && !has_checkpoints,
+            voters: HashMap::new(),
             metadata_index: 0,
             has_metadata_gap: false,
             last_target: None,
@@ -63,6 +69,17 @@ impl StoredState {
             storage::check_without_items(dir, last_journal_file, |found| known.learn(&found))?;
         known.metadata_readable &= checked.has_states();
         Ok((known, checked))
+    }
+
+    /// Whether some replica group has no copy on another node.
+    pub(crate) fn is_only_voter_of_a_group(&self, node: u64) -> bool {
+        self.voters.values().any(|voters| *voters == [node])
+    }
+
+    /// Whether the directory belongs to a cluster of one node.
+    pub(crate) fn is_only_member(&self) -> bool {
+        let voters = self.voters.get(&cluster::control_stream(METADATA_STREAM));
+        voters.is_some_and(|voters| voters.len() == 1)
     }
 
     /// Whether the journal may depend on declarations that it does not hold.
@@ -89,8 +106,11 @@ impl StoredState {
                 self.metadata_readable &= self.metadata.restore(&state.blob).is_ok();
                 self.metadata_index = state.covered;
             }
-            Found::State(store, _) if stream_of_control(*store).is_some() => {
+            Found::State(store, state) if stream_of_control(*store).is_some() => {
                 self.is_clustered = true;
+                let stream = stream_of_control(*store).map(cluster::control_stream);
+                self.voters
+                    .extend(stream.zip(cluster::voters_in_state(&state.blob)));
             }
             Found::State(store, state) => match Checkpoint::read(&state.blob) {
                 Some(read) => {
@@ -99,7 +119,13 @@ impl StoredState {
                 None => self.unreadable_states.push(*store),
             },
             // The control stream of a replica group.
-            Found::Record { stream, .. } if stream.0 >= 1 << 30 => self.is_clustered = true,
+            Found::Record {
+                stream, payload, ..
+            } if stream.0 >= 1 << 30 => {
+                self.is_clustered = true;
+                let voters = cluster::voters_in_record(payload);
+                self.voters.extend(voters.map(|voters| (*stream, voters)));
+            }
             Found::Record {
                 stream,
                 index,

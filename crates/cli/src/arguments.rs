@@ -131,6 +131,8 @@ pub(crate) enum Command {
     /// Export, import and compare definitions.
     #[command(subcommand)]
     Definitions(definitions::Definitions),
+    /// Save a consistent copy of the running node or cluster, with its messages.
+    Backup(crate::commands::backup::Backup),
     /// List, add and remove cluster nodes.
     #[command(subcommand)]
     Cluster(cluster::Cluster),

@@ -1,5 +1,6 @@
 //! The commands, one group a file.
 
+pub(crate) mod backup;
 pub(crate) mod bind;
 pub(crate) mod close;
 pub(crate) mod cluster;
@@ -65,6 +66,7 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
         Command::Publisher(publisher) => publisher.run(shell),
         Command::Close(close) => close.run(shell),
         Command::Definitions(definitions) => definitions.run(shell),
+        Command::Backup(backup) => backup.run(shell),
         Command::Cluster(cluster) => cluster.run(shell),
         Command::Top(top) => top.run(shell),
         Command::Disk(disk) => disk.run(shell),

@@ -13,6 +13,16 @@ pub(crate) fn bar(total: u64, what: &str, quiet: bool) -> ProgressBar {
     bar
 }
 
+/// A bar over a transfer of known size.
+pub(crate) fn bytes(total: u64, what: &str, quiet: bool) -> ProgressBar {
+    let bar = bar(total, what, quiet);
+    let template = "{msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} eta {eta}";
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+    bar
+}
+
 fn target(quiet: bool) -> ProgressDrawTarget {
     // Draws nothing where standard error is no terminal.
     match quiet {

@@ -26,7 +26,7 @@ pub use links::{
 pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
 pub use raft::{
     Beginning, DIVERGED, Founding, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes,
-    ReplayedLog, control_stream, single_member_state,
+    ReplayedLog, control_stream, single_member_state, voters_in_record, voters_in_state,
 };
 pub use solo::SoloGroup;
 pub use staging::{

@@ -27,6 +27,7 @@ mod replay;
 mod types;
 
 pub use self::newcomer::Founding;
+pub use control::{voters_in_record, voters_in_state};
 pub use conversion::single_member_state;
 pub use divergence::DIVERGED;
 pub use group::{Beginning, RaftGroup, RaftTimes};

@@ -240,6 +240,21 @@ impl Client {
         Ok(BufReader::new(reader).lines())
     }
 
+    /// Posts a request whose response is a file; returns its length and a reader for it.
+    ///
+    /// # Errors
+    /// No response, a refusal, or a response without a length.
+    pub fn download(&self, path: &str) -> Result<(u64, impl Read + use<>), ClientError> {
+        let body = self.respond("POST", path, None)?.into_body();
+        let bytes = body
+            .content_length()
+            .ok_or_else(|| ClientError::Unreadable {
+                url: self.address(path),
+                why: "it has no Content-Length".to_owned(),
+            })?;
+        Ok((bytes, body.into_reader()))
+    }
+
     /// Sends a request of any method.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! The table of paths, and what all answers have in common.
 
+mod backup;
 mod bindings;
 pub(crate) mod clients;
 mod cluster;
@@ -80,6 +81,7 @@ fn all() -> Paths {
         .merge(clients::paths())
         .merge(consumers::paths())
         .merge(definitions::paths())
+        .merge(backup::paths())
         .merge(features::paths())
         .merge(reload::paths())
         .merge(logins::paths())

@@ -44,3 +44,11 @@ pub fn host_name() -> String {
     let system = rustix::system::uname();
     system.nodename().to_string_lossy().into_owned()
 }
+
+/// Narrows the umask, so that files are created with at most mode 0640 and directories with 0750.
+/// Must be called before any thread is started.
+pub fn keep_new_files_private() {
+    let narrowest = rustix::fs::Mode::WGRP | rustix::fs::Mode::RWXO;
+    let inherited = rustix::process::umask(narrowest);
+    rustix::process::umask(inherited | narrowest);
+}

@@ -1,4 +1,4 @@
-//! `sluicemq accept-loss`: lets a lone node start again after data files were lost.
+//! `sluicemq accept-loss`: lets a node start again after data files were lost.
 
 use std::io::Write;
 use std::path::Path;
@@ -24,12 +24,13 @@ pub(crate) fn run(dir: &Path) -> ExitCode {
 
 fn next_step(error: &AcceptError, dir: &Path) -> String {
     match error {
-        AcceptError::Clustered => damage_step(dir, true),
         AcceptError::Storage(StorageError::Locked { .. }) => "stop that broker first".to_owned(),
         AcceptError::Storage(StorageError::Io { .. }) => {
             "specify a broker's data directory that this user can write to".to_owned()
         }
-        AcceptError::Storage(_) | AcceptError::Metadata => damage_step(dir, false),
+        AcceptError::Storage(_) | AcceptError::Metadata | AcceptError::Clustered => {
+            damage_step(dir, false)
+        }
     }
 }
 

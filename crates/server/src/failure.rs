@@ -87,6 +87,22 @@ pub(crate) enum Failure {
         /// What went wrong.
         why: broker::ConvertError,
     },
+    /// The backup cannot be opened.
+    #[error("cannot read {}: {error}; specify an archive of `sluicectl backup`", path.display())]
+    NoBackup {
+        /// The archive.
+        path: PathBuf,
+        /// What the system reported.
+        error: io::Error,
+    },
+    /// The restore did not finish.
+    #[error("{} was not restored: {why}", data_dir.display())]
+    Restore {
+        /// The directory.
+        data_dir: PathBuf,
+        /// What went wrong.
+        why: broker::RestoreError,
+    },
     /// Signals cannot be caught.
     #[error("cannot install signal handlers: {0}")]
     Signals(io::Error),
@@ -174,7 +190,7 @@ impl Failure {
             | Self::Diverged(_)
             | Self::Close(_) => EXIT_SOFTWARE,
             Self::NoCluster | Self::ConvertWithoutCluster => EXIT_USAGE,
-            Self::Convert { .. } => EXIT_UNAVAILABLE,
+            Self::Convert { .. } | Self::NoBackup { .. } | Self::Restore { .. } => EXIT_UNAVAILABLE,
             Self::OutOfTime | Self::Impatient => EXIT_TRY_AGAIN,
         }
     }
@@ -192,6 +208,7 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
         OpenError::Identity(_) => {
             format!("check that {folder} is writable and its disk is not full")
         }
+        OpenError::UnfinishedRestore => "run `sluicemq restore` again".to_owned(),
         OpenError::FewerGroups { .. } => "then restart the node".to_owned(),
         OpenError::Thread(_) => "check this user's process limit (ulimit -u)".to_owned(),
         OpenError::MetadataFormat { .. } => {
@@ -228,16 +245,15 @@ pub(crate) fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
     let folder = data_dir.display();
     if is_clustered {
         return format!(
-            "nothing was changed; never restore a member of a cluster from a copy; save the \
-             messages of its classic queues, which no other node has, with `sluicemq check-data \
-             {folder} --salvage NEW-DIR`, move {folder} aside, and start with an empty directory \
-             while the other nodes run: this node then fetches definitions and quorum queues from \
-             them before it votes"
+            "nothing was changed; never restore a member of a cluster from a copy of its files. Run \
+             `sluicemq accept-loss {folder}`, which keeps what is readable of its classic queues and \
+             sets the old files aside, then start it while the other nodes run: it fetches \
+             definitions and quorum queues from them before it votes"
         );
     }
     format!(
-        "nothing was changed; restore {folder} from a backup, or save the readable messages with \
-         `sluicemq check-data {folder} --salvage NEW-DIR` and start in another directory with \
+        "nothing was changed; move {folder} aside and run `sluicemq restore` with a backup, or save the \
+         readable messages with `sluicemq check-data {folder} --salvage NEW-DIR` and start in another directory with \
          --data-dir DIR"
     )
 }
@@ -345,9 +361,9 @@ mod tests {
             open(damaged),
             69,
             "`node.data_dir`: data/journal/1 is damaged at offset 512: invalid record; nothing was \
-             changed; restore data from a backup, or save the readable messages with `sluicemq \
-             check-data data --salvage NEW-DIR` and start in another directory with --data-dir \
-             DIR",
+             changed; move data aside and run `sluicemq restore` with a backup, or save the readable \
+             messages with `sluicemq check-data data --salvage NEW-DIR` and start in another \
+             directory with --data-dir DIR",
         );
     }
 
@@ -369,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_a_cluster_is_told_to_start_empty_and_never_from_a_copy() {
+    fn a_member_of_a_cluster_is_told_to_refetch_and_never_from_a_copy() {
         let missing = OpenError::Storage(StorageError::Missing {
             path: "data/checkpoints".into(),
         });
@@ -381,8 +397,7 @@ mod tests {
             };
             let text = failure.to_string();
             assert!(text.contains("never restore a member"), "{text}");
-            assert!(text.contains("with an empty directory"), "{text}");
-            assert!(!text.contains("accept-loss"), "{text}");
+            assert!(text.contains("`sluicemq accept-loss data`"), "{text}");
         }
     }
 

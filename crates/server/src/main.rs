@@ -19,6 +19,7 @@ mod node;
 mod notify;
 mod options;
 mod reload;
+mod restore;
 mod serving;
 mod shell_support;
 mod signals;
@@ -37,6 +38,9 @@ fn main() -> ExitCode {
         Ok(options) => options,
         Err(told) => return tell(&told),
     };
+    if !matches!(options.task, Some(Task::ManPages { .. })) {
+        platform::keep_new_files_private();
+    }
     let done = match &options.task {
         Some(Task::CheckConfig) => check::configuration(&options.sources()),
         Some(Task::Explain { key }) => check::explain(key.as_deref(), &options.sources()),
@@ -50,6 +54,10 @@ fn main() -> ExitCode {
         Some(Task::ManPages { dir }) => shell_support::write_man_pages(dir),
         Some(Task::AcceptLoss { dir }) => return accept_loss::run(dir),
         Some(Task::ConvertToCluster) => convert::run(&options.sources()),
+        Some(Task::Restore {
+            backup,
+            new_cluster,
+        }) => restore::run(&options.sources(), backup, new_cluster.as_deref()),
         None => start(&options),
     };
     match done {

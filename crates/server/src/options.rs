@@ -62,6 +62,15 @@ pub(crate) enum Task {
     /// Make a stopped standalone node the first node of the configured cluster, keeping its
     /// definitions and messages. This cannot be undone.
     ConvertToCluster,
+    /// Fill the empty data directory of a stopped node from an archive of `sluicectl backup`.
+    Restore {
+        /// The archive, or - for standard input.
+        backup: PathBuf,
+        /// Restore the whole cluster, with a new cluster id; run it on every node. Use a new LABEL
+        /// each time the same backup is restored. Without this option, the node rejoins its cluster.
+        #[arg(long, value_name = "LABEL", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+        new_cluster: Option<String>,
+    },
     /// Print the completion script for a shell.
     Completions {
         /// The shell to generate the script for.
@@ -72,7 +81,7 @@ pub(crate) enum Task {
         /// Directory for the pages; created if it does not exist.
         dir: PathBuf,
     },
-    /// Allow a stopped standalone node to start again after data files were lost. The messages in
+    /// Allow a stopped node to start again after data files were lost. Messages that were only in
     /// those files are lost; check-data shows which queues are affected.
     AcceptLoss {
         /// The data directory.

@@ -238,6 +238,12 @@ impl Checkpoints {
         self.state.lock().last_file
     }
 
+    /// Runs `work` with the file and its length, while no set can be added.
+    pub(crate) fn frozen<T>(&self, work: impl FnOnce(&Arc<dyn DiskFile>, u64) -> T) -> T {
+        let state = self.state.lock();
+        work(&state.file, state.bytes)
+    }
+
     /// Bytes of the file.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.state.lock().bytes

@@ -15,9 +15,11 @@ mod owner;
 
 mod adoption;
 mod background;
+mod backup;
 mod check;
 mod checkpoint;
 mod condemned;
+mod extract;
 mod journal;
 mod manifest;
 mod moving;
@@ -38,8 +40,10 @@ pub use disk::{BLOCK_BYTES, Disk, DiskFile, DiskLock, RealDisk, WRITE_PARTS_MAX}
 pub use freed_memory::give_back_freed_memory;
 pub use owner::{Ends, FlushSink, Flushed, LiveItem, Owner};
 
+pub use backup::{BackupFile, BackupImage};
 pub use check::{Checked, Damage, Found, check, check_on, check_without_items};
 pub use checkpoint::{Checkpoint, Checkpoints};
+pub use extract::{DURABLE_ENTRIES, Selection, extract};
 pub use journal::sync_times::{SYNC_CLASSES_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};
 pub use recovery::{Recovery, Replayed, ReplayedRecord};

@@ -74,7 +74,7 @@ pub(crate) struct Manifest {
     segments_dir: PathBuf,
     bell: Arc<Bell>,
     // What the next save lists. The locks are separate, so that the journal thread does not wait
-    // while many segments are copied. None of them is held across a system call.
+    // while many segments are copied. Only a backup holds one for longer.
     checkpoint_serial: AtomicU64,
     journal: Mutex<BTreeMap<FileId, u64>>,
     segments: Mutex<BTreeMap<(StoreId, u32), ListedSegment>>,
@@ -128,6 +128,11 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Stored>> {
     }
     // Of two equal copies this is the second one, which knows that it is mirrored.
     Ok(valid.into_iter().max_by_key(|stored| stored.generation))
+}
+
+/// Returns the contents of a manifest file with this listing.
+pub(crate) fn encode(listing: &Listing) -> Vec<u8> {
+    format::encode(1, listing)
 }
 
 /// The fingerprint of a segment of at least this length; 0 if it is too short to have one.
@@ -285,6 +290,23 @@ impl Manifest {
             self.disk.sync_dir(dir).during("sync", dir)?;
         }
         copies.write(listing)
+    }
+
+    /// Runs `work` while no listed file can be removed, since a save precedes each removal.
+    pub(crate) fn without_removals<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _copies = self.copies.lock();
+        work()
+    }
+
+    /// Runs `work` with the current listing, while the journal thread can report no later record.
+    pub(crate) fn with_journal_paused<T>(&self, work: impl FnOnce(Listing) -> T) -> T {
+        let journal = self.journal.lock();
+        let listing = Listing {
+            checkpoint_serial: self.checkpoint_serial.load(Ordering::Acquire),
+            journal: journal.clone(),
+            segments: self.segments.lock().clone(),
+        };
+        work(listing)
     }
 
     fn save_later(&self) {

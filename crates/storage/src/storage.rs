@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::background::Background;
+use crate::backup::{self, BackupImage};
 use crate::bell::Bell;
 use crate::checkpoint::{self, Checkpoints};
 use crate::disk::{Disk, DiskLock, RealDisk};
@@ -117,6 +118,7 @@ impl Storage {
         let parent = parent.unwrap_or(Path::new("."));
         disk.sync_dir(parent).during("sync", parent)?;
         let lock = lock(&*disk, dir)?;
+        backup::remove_stale_links(&*disk, dir)?;
         let [journal_dir, segments_dir, paged_dir] =
             [JOURNAL, SEGMENTS, PAGED].map(|name| dir.join(name));
         for created in [&journal_dir, &segments_dir, &paged_dir] {
@@ -290,6 +292,30 @@ impl Storage {
         self.segments.drop_store(store);
         self.paged.drop_store(store);
         self.checkpoints.remove(store);
+    }
+
+    /// Captures the durable files for a backup. No record is reported to the sink while
+    /// `while_paused` runs, and none that was reported before is missing from the image.
+    ///
+    /// Only one image may exist at a time, and every store must have been recovered since the start.
+    ///
+    /// # Errors
+    /// The storage is not running, or its file system has no hard links.
+    pub fn capture_backup(&self, while_paused: impl FnOnce()) -> Result<BackupImage> {
+        let pool = self
+            .running
+            .lock()
+            .as_ref()
+            .map(|running| Arc::clone(&running.pool));
+        let pool = pool.ok_or(StorageError::WrongState("not running"))?;
+        let source = backup::Source {
+            disk: &self.disk,
+            dir: &self.dir,
+            manifest: &self.manifest,
+            checkpoints: &self.checkpoints,
+            pool: &pool,
+        };
+        source.capture(while_paused)
     }
 
     /// Bytes on disk.

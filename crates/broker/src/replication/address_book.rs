@@ -12,8 +12,7 @@ use cluster::NodeId;
 use parking_lot::Mutex;
 
 use super::{ClusterMember, json_file};
-
-const FILE_NAME: &str = "peers.json";
+use crate::data_dir::PEERS;
 
 pub(super) struct AddressBook {
     path: PathBuf,
@@ -23,7 +22,7 @@ pub(super) struct AddressBook {
 
 impl AddressBook {
     pub(super) fn load(data_dir: &Path) -> Self {
-        let path = data_dir.join(FILE_NAME);
+        let path = data_dir.join(PEERS);
         let stored = json_file::read(&path).unwrap_or_else(|error| {
             tracing::warn!(path = %path.display(), %error, "ignoring the stored addresses of other nodes");
             None

@@ -9,10 +9,9 @@ use cluster::{NodeIdentity, Skill, StoredIdentity, UniqueId};
 use serde::{Deserialize, Serialize};
 
 use super::{Replication, json_file};
+use crate::data_dir::IDENTITY;
 use crate::error::OpenError;
 use crate::node::Node;
-
-const FILE_NAME: &str = "identity.json";
 
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
@@ -23,7 +22,7 @@ struct IdentityFile {
 /// Reads the identity of a data directory, or generates one that is stored when it is first used.
 /// Must precede the recovery, which would drop the classic queues of another node.
 pub(crate) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, OpenError> {
-    let path = data_dir.join(FILE_NAME);
+    let path = data_dir.join(IDENTITY);
     let stored = match json_file::read::<IdentityFile>(&path) {
         Ok(None) => StoredIdentity::generate(),
         Ok(Some(file)) if file.node == node => file.identity,
@@ -43,6 +42,15 @@ pub(crate) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, Open
         json_file::write(&path, &IdentityFile { node, identity })
     };
     Ok(NodeIdentity::new(stored, Box::new(store)))
+}
+
+/// Moves a restored data directory to another cluster.
+pub(crate) fn replace_cluster_id(data_dir: &Path, node: u64, id: UniqueId) -> std::io::Result<()> {
+    let identity = StoredIdentity {
+        cluster_id: Some(id),
+        ..StoredIdentity::generate()
+    };
+    json_file::write(&data_dir.join(IDENTITY), &IdentityFile { node, identity })
 }
 
 impl Replication {

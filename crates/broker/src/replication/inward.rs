@@ -288,7 +288,7 @@ impl Node {
             }
             Call::Copy => self.answer_copy(queue.id.0),
             // These take their time, and are answered by others.
-            Call::Tell(_) | Call::Purge => Answer::Fault(WireFault::NotHere),
+            Call::Tell(_) | Call::Purge | Call::Backup { .. } => Answer::Fault(WireFault::NotHere),
             // Asked again soon.
             Call::Get { .. } if self.withholds(queue.lane) || self.is_starting() => {
                 Answer::Fault(WireFault::NotHere)
@@ -401,6 +401,11 @@ impl Node {
                 call: Call::Tell(question),
                 ..
             } => self.enquired(from, number, question),
+            Wire::Call {
+                number,
+                call: Call::Backup { id, step },
+                ..
+            } => self.backup_step_for(from, number, id, step),
             Wire::Call {
                 number,
                 queue,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::figures::Figures;
+use crate::backup;
 use crate::tenants::elsewhere::OpenByTenant;
 
 const VERSION: u8 = 1;
@@ -93,6 +94,8 @@ pub(super) enum Answer {
     },
     /// What the node's informant says.
     Told(Bytes),
+    /// The result of a backup step, or why it failed.
+    Backup(Result<backup::Reply, String>),
 }
 
 /// A consumer with its channel, and the deliveries that it has in hand already.
@@ -128,6 +131,12 @@ pub(super) enum Call {
     EndIf {
         unused: bool,
         empty: bool,
+    },
+    // From here on: `Skill::Backups`.
+    /// One step of the backup with this id; about no queue.
+    Backup {
+        id: u64,
+        step: backup::Step,
     },
 }
 

@@ -23,7 +23,7 @@ use crate::group::NodeId;
 const MAGIC: [u8; 4] = *b"SLMQ";
 /// Versions of the frames that this program speaks. A rolling upgrade needs each program to speak the
 /// newest version of the one before: `max` grows first, `min` follows a release later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 10 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 11 };
 
 /// What programs have learnt since the first version of the frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +50,8 @@ pub enum Skill {
     Errands,
     /// The handshake compares cluster ids, and the metadata can hold one.
     Identities,
+    /// Nodes take part in a backup that another node coordinates.
+    Backups,
 }
 
 impl Skill {
@@ -65,6 +67,7 @@ impl Skill {
             Self::Terms | Self::Reminders => 8,
             Self::Errands => 9,
             Self::Identities => 10,
+            Self::Backups => 11,
         }
     }
 }

@@ -46,6 +46,11 @@ impl UniqueId {
     pub fn random() -> Self {
         Self(rand::random_range(1..=u128::MAX))
     }
+
+    /// Makes an id from bytes that are as unlikely to repeat as random ones.
+    pub fn from_bytes(bytes: [u8; 16]) -> Self {
+        Self(u128::from_be_bytes(bytes).max(1))
+    }
 }
 
 impl fmt::Display for UniqueId {

@@ -78,6 +78,21 @@ pub(crate) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Control
     }
 }
 
+/// Returns the voters that a group's saved state names, if it can be read.
+pub fn voters_in_state(saved: &[u8]) -> Option<Vec<u64>> {
+    let saved: Saved = read(saved).ok()?;
+    Some(saved.membership.voter_ids().collect())
+}
+
+/// Returns the voters that a control record names, if it changes them.
+pub fn voters_in_record(record: &[u8]) -> Option<Vec<u64>> {
+    match read(record).ok()? {
+        Control::Members { membership, .. } => Some(membership.voter_ids().collect()),
+        Control::Installed { membership, .. } => Some(membership.voter_ids().collect()),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -160,9 +160,14 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         };
         let stream = replayed.stream();
         let covered = replayed.covered();
+        let is_restored = replayed.is_restored;
         let mut state = replayed.into_state();
         state.resign(links.node());
         let log = RaftLog::new(stream, state, disk, notes);
+        if is_restored {
+            let logged = log.set_behind(true).await;
+            logged.map_err(|error| error.to_string())?;
+        }
         if let Beginning::Alone = beginning {
             let alone = alone::stand_alone(&log, links.node()).await;
             alone.map_err(|error| error.to_string())?;

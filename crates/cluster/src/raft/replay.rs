@@ -40,6 +40,7 @@ pub struct ReplayedLog {
     /// Whose batches follow; `None` until a control record says so.
     leader: Option<LeaderId>,
     saved_leaders: Vec<(u64, LeaderId)>,
+    pub(super) is_restored: bool,
 }
 
 impl ReplayedLog {
@@ -68,6 +69,7 @@ impl ReplayedLog {
             state,
             leader: None,
             saved_leaders: saved.leaders,
+            is_restored: false,
         })
     }
 
@@ -131,6 +133,12 @@ impl ReplayedLog {
             Control::Installed { log_id, membership } => self.install(log_id, membership),
         }
         Ok(None)
+    }
+
+    /// Says that this log may lack entries and votes that the member had acknowledged. The member
+    /// then takes part like one that lost its disk: it votes once it has caught up.
+    pub fn mark_restored(&mut self) {
+        self.is_restored = true;
     }
 
     /// Continues the numbers of control records after this one.

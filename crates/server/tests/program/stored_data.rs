@@ -154,7 +154,7 @@ fn run_cluster(root: &Path) {
 }
 
 #[test]
-fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_starts_only_empty() {
+fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_refetches_it() {
     for address in LINKS {
         if let Err(error) = TcpListener::bind(address) {
             println!("SKIPPED: the cluster of release 0.1.0: cannot listen on {address}: {error}");
@@ -166,13 +166,6 @@ fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_starts_only_empty() {
 
     let dir = root.path().join("node-2");
     fs::remove_file(dir.join("segments/0000000000000000-00000001.segment")).expect("it is there");
-    let (code, log) = refused(member(root.path(), 2));
-    assert_eq!(code, Some(70), "{log}");
-    assert!(log.contains("queue 'quorum' in vhost 'shop'"), "{log}");
-    assert!(log.contains("never restore a member"), "{log}");
-    let (code, output) = run_task("accept-loss", &dir);
-    assert_eq!(code, Some(64), "{output}");
-
-    fs::rename(&dir, root.path().join("damaged")).expect("it can be moved");
     run_cluster(root.path());
+    assert!(dir.join("set-aside-1").exists());
 }

@@ -265,6 +265,13 @@ impl Pool {
         files.sealed.front().filter(|_| is_due).cloned()
     }
 
+    /// The sealed files, and where each ends.
+    pub(crate) fn sealed_ends(&self) -> Vec<(FileId, u64)> {
+        let files = self.files.lock();
+        let sealed = files.sealed.iter();
+        sealed.map(|file| (file.id, file.end_with_mark())).collect()
+    }
+
     /// Bytes of sealed files that may wait before the oldest is flushed.
     pub(crate) fn bytes_kept(&self) -> u64 {
         self.bytes_kept

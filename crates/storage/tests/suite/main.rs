@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod adoption;
+mod backup;
 mod check;
 mod checkpoints;
 mod compaction;

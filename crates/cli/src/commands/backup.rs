@@ -1,0 +1,98 @@
+//! Saves a backup of the running node or cluster to a file.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use indicatif::HumanBytes;
+
+use crate::failure::{Failure, Result, UNAVAILABLE};
+use crate::progress;
+use crate::shell::Shell;
+
+/// Save a consistent copy of the running node or cluster, with all definitions and durable
+/// messages. `sluicemq restore` reads it.
+#[derive(Args, Debug)]
+pub(crate) struct Backup {
+    /// The tar archive to create, or - for standard output.
+    file: PathBuf,
+    /// Leave out cluster nodes that are down, and their classic queues.
+    #[arg(long)]
+    skip_unreachable: bool,
+}
+
+impl Backup {
+    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+        if self.file == Path::new("-") {
+            if io::stdout().is_terminal() {
+                let failure = Failure::usage("a backup cannot be written to a terminal");
+                return Err(failure.next("sluicectl backup FILE"));
+            }
+            return self.download(shell, &mut io::stdout().lock()).map(|_| ());
+        }
+        if self.file.exists() {
+            let failure = Failure::usage(format!("{} already exists", self.file.display()));
+            return Err(failure.next("choose another file name; a backup never overwrites a file"));
+        }
+        // The final name appears only when the archive is complete.
+        let mut partial = self.file.clone().into_os_string();
+        partial.push(format!(".partial-{}", std::process::id()));
+        let mut options = OpenOptions::new();
+        let file = options
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&partial);
+        let mut file = file.map_err(|error| self.cannot_write(&error))?;
+        let saved = self.download(shell, &mut file).and_then(|bytes| {
+            let published = publish(&file, Path::new(&partial), &self.file);
+            published.map_err(|error| self.cannot_write(&error))?;
+            Ok(bytes)
+        });
+        // The failure that is being reported matters more than a leftover file.
+        let bytes = saved.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        let (size, path) = (HumanBytes(bytes), self.file.display());
+        shell.say(format!("saved a backup of {size} to {path}"));
+        Ok(())
+    }
+
+    fn download(&self, shell: &Shell, output: &mut dyn Write) -> Result<u64> {
+        let path = format!("/api/backup?skip_unreachable={}", self.skip_unreachable);
+        let (total_bytes, mut archive) = shell.endless_client()?.download(&path)?;
+        let bar = progress::bytes(total_bytes, "backup", shell.quiet());
+        let mut buffer = vec![0; 1 << 20];
+        while bar.position() < total_bytes {
+            let read = match archive.read(&mut buffer) {
+                Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
+                read => read,
+            };
+            let read = read.map_err(|error| {
+                Failure::new(UNAVAILABLE, "the backup ended before it was complete")
+                    .why(error.to_string())
+                    .next("see the node's log, then run the backup again")
+            })?;
+            let written = output.write_all(&buffer[..read]);
+            written.map_err(|error| self.cannot_write(&error))?;
+            bar.inc(read as u64);
+        }
+        bar.finish_and_clear();
+        output.flush().map_err(|error| self.cannot_write(&error))?;
+        Ok(total_bytes)
+    }
+
+    fn cannot_write(&self, error: &io::Error) -> Failure {
+        Failure::new(UNAVAILABLE, format!("cannot write {}", self.file.display()))
+            .why(error.to_string())
+            .next("choose a writable directory with enough free space")
+    }
+}
+
+/// Makes the file durable under its final name.
+fn publish(file: &File, partial: &Path, name: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    fs::rename(partial, name)?;
+    let dir = name.parent().filter(|dir| !dir.as_os_str().is_empty());
+    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
+}

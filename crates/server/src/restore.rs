@@ -1,0 +1,55 @@
+//! `sluicemq restore`: fills an empty data directory from an archive of `sluicectl backup`.
+
+use std::fs::File;
+use std::io::{BufReader, Read, Write};
+use std::path::Path;
+
+use broker::RestoreAs;
+use settings::Sources;
+
+use crate::failure::Failure;
+use crate::wiring;
+
+pub(crate) fn run(
+    sources: &Sources,
+    backup: &Path,
+    new_cluster: Option<&str>,
+) -> Result<(), Failure> {
+    let settings = settings::load(sources)?.settings;
+    let node = settings.cluster.node;
+    let (role, next) = match new_cluster {
+        _ if settings.cluster.nodes.is_empty() => (RestoreAs::Standalone, "start the node"),
+        None => (
+            RestoreAs::Member(node),
+            "start the node while all other nodes run; it votes once it has caught up",
+        ),
+        Some(label) => (
+            RestoreAs::NewCluster {
+                node,
+                label: label.to_owned(),
+            },
+            "restore the other nodes with the same options, then start all of them",
+        ),
+    };
+    let input: Box<dyn Read> = match backup == Path::new("-") {
+        true => Box::new(std::io::stdin()),
+        false => Box::new(File::open(backup).map_err(|error| Failure::NoBackup {
+            path: backup.to_path_buf(),
+            error,
+        })?),
+    };
+    let data_dir = wiring::broker_options(&settings).data_dir;
+    let input = BufReader::with_capacity(1 << 20, input);
+    let report = match broker::restore(input, &data_dir, &role) {
+        Ok(report) => report,
+        Err(why) => return Err(Failure::Restore { data_dir, why }),
+    };
+    let messages: u64 = report.queues.iter().map(|queue| queue.messages).sum();
+    // The work is done, whether or not anybody reads the output.
+    let _ = writeln!(
+        std::io::stdout(),
+        "restored and verified {} (messages: {messages}); {next}",
+        data_dir.display()
+    );
+    Ok(())
+}

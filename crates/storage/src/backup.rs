@@ -1,0 +1,229 @@
+//! Captures the files of a running storage as they would be after a power failure at one instant.
+//!
+//! The manifest in memory lists every file with durable content and how far that content reaches.
+//! A capture holds three locks while it copies that listing:
+//!
+//! - the manifest's files, because every removal of a listed file saves the manifest first;
+//! - the checkpoints, so that none of them can depend on anything later than the listing;
+//! - the listing of the journal, which the journal thread updates after each sync and before it
+//!   reports the records. No record beyond the listing has therefore been reported.
+//!
+//! The journal continues as soon as the listing is copied. Removals continue once each listed file
+//! has a hard link in `backup/`. The storage only appends to a file that has a second name, so the
+//! captured part of each file stays unchanged for as long as the copy takes.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::checkpoint::{self, Checkpoints};
+use crate::disk::{Disk, DiskFile, read_full_at};
+use crate::error::{During, Result, StorageError};
+use crate::journal::pool::{self, Pool};
+use crate::journal::record;
+use crate::manifest::{self, Listing, Manifest};
+use crate::place::FileId;
+use crate::segment;
+use crate::storage::{JOURNAL, SEGMENTS};
+
+const LINKS: &str = "backup";
+
+/// The captured files. Their disk space is not freed until they have been read or this is dropped.
+#[derive(Debug)]
+pub struct BackupImage {
+    files: VecDeque<BackupFile>,
+}
+
+/// One file of a [`BackupImage`].
+#[derive(Debug)]
+pub struct BackupFile {
+    name: String,
+    bytes: u64,
+    content: Content,
+}
+
+#[derive(Debug)]
+enum Content {
+    Memory(Vec<u8>),
+    Open(Arc<dyn DiskFile>),
+    Linked(Link),
+}
+
+/// A second name of a file, removed when this is dropped.
+#[derive(Debug)]
+struct Link {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if let Err(error) = self.disk.remove(&self.path) {
+            tracing::warn!(path = %self.path.display(), %error,
+                "failed to remove a backup's link; the next start removes it");
+        }
+    }
+}
+
+impl BackupImage {
+    /// The files that have not been taken yet, with the manifest first.
+    pub fn files(&self) -> impl Iterator<Item = &BackupFile> {
+        self.files.iter()
+    }
+
+    /// Takes the next file.
+    pub fn take_next(&mut self) -> Option<BackupFile> {
+        self.files.pop_front()
+    }
+}
+
+impl BackupFile {
+    /// A file that the owner keeps beside those of the storage.
+    pub fn in_memory(name: &str, content: Vec<u8>) -> Self {
+        Self {
+            name: name.to_owned(),
+            bytes: content.len() as u64,
+            content: Content::Memory(content),
+        }
+    }
+
+    /// Its path relative to the data directory.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Its length in the image.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Fills `into` from this offset. The range must be within [`Self::bytes`].
+    ///
+    /// # Errors
+    /// The file cannot be read, or is shorter than it was at the capture.
+    pub fn read(&self, into: &mut [u8], offset: u64) -> Result<()> {
+        let read = match &self.content {
+            Content::Memory(content) => {
+                let mut rest = content.get(offset as usize..).unwrap_or_default();
+                io::Read::read(&mut rest, into)
+            }
+            Content::Open(file) => read_full_at(&**file, into, offset),
+            Content::Linked(link) => {
+                let file = link.disk.open(&link.path);
+                file.and_then(|file| read_full_at(&*file, into, offset))
+            }
+        };
+        let complete = read.and_then(|read| match read == into.len() {
+            true => Ok(()),
+            false => Err(ErrorKind::UnexpectedEof.into()),
+        });
+        complete.during("read", Path::new(&self.name))
+    }
+}
+
+/// The parts of a running storage that a capture needs.
+pub(crate) struct Source<'a> {
+    pub(crate) disk: &'a Arc<dyn Disk>,
+    pub(crate) dir: &'a Path,
+    pub(crate) manifest: &'a Manifest,
+    pub(crate) checkpoints: &'a Checkpoints,
+    pub(crate) pool: &'a Pool,
+}
+
+impl Source<'_> {
+    pub(crate) fn capture(&self, while_paused: impl FnOnce()) -> Result<BackupImage> {
+        let links = self.dir.join(LINKS);
+        self.disk.create_dir(&links).during("create", &links)?;
+        self.manifest.without_removals(|| {
+            let (checkpoints, listing, sealed) = self.checkpoints.frozen(|file, bytes| {
+                self.manifest.with_journal_paused(|listing| {
+                    let sealed = self.pool.sealed_ends();
+                    while_paused();
+                    let checkpoints = BackupFile {
+                        name: checkpoint::NAME.to_owned(),
+                        bytes,
+                        content: Content::Open(Arc::clone(file)),
+                    };
+                    (checkpoints, listing, sealed)
+                })
+            });
+            let encoded = manifest::encode(&listing);
+            let copies = manifest::NAMES.map(|name| BackupFile::in_memory(name, encoded.clone()));
+            let mut files = VecDeque::from(copies);
+            files.push_back(checkpoints);
+            for (id, last_record) in &listing.journal {
+                let end = sealed.iter().find(|(sealed, _)| sealed == id);
+                files.push_back(self.journal_file(*id, *last_record, end.map(|(_, end)| *end))?);
+            }
+            self.add_segments(&listing, &mut files)?;
+            Ok(BackupImage { files })
+        })
+    }
+
+    fn journal_file(&self, id: FileId, last_record: u64, end: Option<u64>) -> Result<BackupFile> {
+        let name = pool::used_path(Path::new(JOURNAL), id);
+        self.linked(&name, |file, path| {
+            if let Some(end) = end {
+                return Ok(end);
+            }
+            let mut header = [0; record::RECORD_HEADER_BYTES as usize];
+            read_full_at(file, &mut header, last_record).during("read", path)?;
+            let header = record::decode_record_header(&header, id);
+            let header = header.ok_or_else(|| StorageError::Corrupt {
+                path: self.dir.join(&name),
+                offset: last_record,
+                what: "invalid record header",
+            })?;
+            Ok(last_record + record::record_bytes(header.len.into()))
+        })
+    }
+
+    /// Only the newest segment of a store grows. The others are copied whole, with their footers.
+    fn add_segments(&self, listing: &Listing, files: &mut VecDeque<BackupFile>) -> Result<()> {
+        let mut segments = listing.segments.iter().peekable();
+        while let Some((key, listed)) = segments.next() {
+            let is_newest = segments.peek().is_none_or(|(next, _)| next.0 != key.0);
+            let name = Path::new(SEGMENTS).join(segment::file_name(*key));
+            files.push_back(self.linked(&name, |file, path| match is_newest {
+                true => Ok(listed.bytes),
+                false => file.len().during("stat", path),
+            })?);
+        }
+        Ok(())
+    }
+
+    fn linked(
+        &self,
+        name: &Path,
+        length: impl FnOnce(&dyn DiskFile, &Path) -> Result<u64>,
+    ) -> Result<BackupFile> {
+        let original = self.dir.join(name);
+        let file_name = name.file_name().unwrap_or_default();
+        let path = self.dir.join(LINKS).join(file_name);
+        let linked = self.disk.link(&original, &path);
+        linked.during("create a hard link to", &original)?;
+        let disk = Arc::clone(self.disk);
+        let link = Link { disk, path };
+        let file = self.disk.open(&link.path).during("open", &link.path)?;
+        Ok(BackupFile {
+            name: name.to_string_lossy().into_owned(),
+            bytes: length(&*file, &link.path)?,
+            content: Content::Linked(link),
+        })
+    }
+}
+
+/// Removes the links that a killed process left. Recovery would take a journal file with a second
+/// name for a segment.
+pub(crate) fn remove_stale_links(disk: &dyn Disk, dir: &Path) -> Result<()> {
+    let links = dir.join(LINKS);
+    let names = match disk.list(&links) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        listed => listed.during("list", &links)?,
+    };
+    names.into_iter().try_for_each(|name| {
+        let path = links.join(name);
+        disk.remove(&path).during("remove", &path)
+    })
+}

@@ -1,0 +1,74 @@
+//! Captures of a running storage, read after it has flushed, compacted and recycled their files.
+
+use std::path::{Path, PathBuf};
+
+use storage::{BackupImage, Options};
+
+use crate::support::disk::SimulatedDisk;
+use crate::support::history::History;
+use crate::support::running::{DIR, Running};
+use crate::support::shelf::{Command, model};
+use crate::support::{Dice, wait_until};
+
+fn options() -> Options {
+    Options {
+        journal_file_bytes: 8 << 10,
+        journal_bytes_max: 32 << 10,
+        segment_bytes: 4 << 10,
+        dead_bytes_allowed: 0,
+        checkpoint_rewrite_bytes_min: 0,
+        ..Options::default()
+    }
+}
+
+fn files_of(mut image: BackupImage) -> Vec<(PathBuf, Vec<u8>)> {
+    let files = std::iter::from_fn(|| image.take_next()).map(|file| {
+        let mut bytes = vec![0; file.bytes() as usize];
+        file.read(&mut bytes, 0).unwrap();
+        (Path::new(DIR).join(file.name()), bytes)
+    });
+    files.collect()
+}
+
+#[test]
+fn an_image_holds_what_was_reported_before_the_capture_and_nothing_after_it() {
+    for seed in 0..40 {
+        let (mut dice, mut history) = (Dice::new(seed), History::new(3));
+        let mut running = Running::start_with(options(), SimulatedDisk::with_files([]));
+        let mut log: Vec<Vec<Command>> = Vec::new();
+        let mut append = |running: &mut Running, batches| {
+            for _ in 0..batches {
+                log.push(history.next_batch(&mut dice));
+                running.append(log.last().unwrap());
+            }
+        };
+        append(&mut running, 200);
+        wait_until("a part is applied", || {
+            running.shelf.applied_index() > seed * 4
+        });
+        let reported = running.shelf.applied_index();
+        let image = running.storage.capture_backup(|| {}).unwrap();
+        append(&mut running, 200);
+        running.flush();
+
+        let restored = Running::start_with(options(), SimulatedDisk::with_files(files_of(image)));
+        assert!((reported..=200).contains(&restored.index), "seed {seed}");
+        assert!(
+            restored.shelf.contents() == model(&log, restored.index),
+            "seed {seed}"
+        );
+        let files = running.disk.files();
+        assert!(
+            !files
+                .iter()
+                .any(|(path, _)| path.starts_with("/data/backup"))
+        );
+    }
+}
+
+#[test]
+fn links_that_a_killed_process_left_are_removed_at_the_start() {
+    let stale = (Path::new(DIR).join("backup/1.journal"), vec![1]);
+    let running = Running::start_with(options(), SimulatedDisk::with_files([stale.clone()]));
+    assert!(!running.disk.files().contains(&stale));
+}

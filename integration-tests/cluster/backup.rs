@@ -1,0 +1,240 @@
+//! `sluicectl backup` and `sluicemq restore`, of a standalone node, a member and a whole cluster.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use integration_tests::programs::built;
+use integration_tests::{
+    BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec, expect_soon,
+};
+use tempfile::TempDir;
+
+use crate::trio::{SMALL, Trio};
+
+const QUEUES: [&str; 2] = ["quorum", "classic"];
+
+/// Large enough that a hundred of them fill several journal files.
+fn body(number: u32) -> String {
+    format!("{number} {}", "x".repeat(20_000))
+}
+
+pub(crate) fn declare(channel: &Channel) {
+    channel.declare(&QueueSpec::quorum("quorum"));
+    channel.declare(&QueueSpec::durable("classic"));
+}
+
+pub(crate) fn publish(channel: &Channel, queues: &[&str], numbers: std::ops::Range<u32>) {
+    channel.confirm_select();
+    for number in numbers {
+        for queue in queues {
+            let message = Publication::to_queue(queue, body(number));
+            assert!(channel.publish_confirmed(&message.with(Properties::persistent())));
+        }
+    }
+}
+
+/// Takes all messages, which must be numbered from 0 without a gap, and returns their count.
+#[track_caller]
+pub(crate) fn take_numbered(channel: &Channel, queue: &str) -> u32 {
+    let taken = channel.take_all(queue);
+    let count = taken.len() as u32;
+    assert!(
+        taken == Vec::from_iter((0..count).map(body)),
+        "{queue}: {count} messages"
+    );
+    count
+}
+
+struct Archive(TempDir);
+
+impl Archive {
+    fn new() -> Self {
+        Self(tempfile::tempdir().expect("A temporary directory."))
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().join("backup.tar")
+    }
+
+    fn try_save(&self, node: &BrokerProcess, options: &[&str]) -> Output {
+        let port = node.management().expect("It is served.").port().to_string();
+        let mut command = Command::new(built("sluicectl"));
+        command.args(["--host", "127.0.0.1", "--port", &port, "backup"]);
+        let output = command.arg(self.path()).args(options).output();
+        output.expect("sluicectl can be run.")
+    }
+
+    #[track_caller]
+    fn save(&self, node: &BrokerProcess) {
+        let output = self.try_save(node, &[]);
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    fn try_restore(&self, node: &BrokerProcess, options: &[&str]) -> Output {
+        let path = self.path();
+        node.try_task(&[&["restore", path.to_str().expect("UTF-8.")], options].concat())
+    }
+
+    #[track_caller]
+    fn restore(&self, node: &BrokerProcess, options: &[&str]) {
+        let output = self.try_restore(node, options);
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// Saves while a publisher runs; returns how many messages were confirmed before that began.
+    fn save_under_load(&self, node: &BrokerProcess) -> u32 {
+        let (confirmed, stop) = (AtomicU32::new(0), AtomicBool::new(false));
+        let address = node.address();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let channel = Connection::open(address).channel(1);
+                for number in (0..1_000).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                    publish(&channel, &QUEUES, number..number + 1);
+                    confirmed.store(number + 1, Ordering::Relaxed);
+                }
+            });
+            while confirmed.load(Ordering::Relaxed) < 120 {
+                let before = confirmed.load(Ordering::Relaxed);
+                expect_soon("a confirm", &true, || {
+                    confirmed.load(Ordering::Relaxed) > before
+                });
+            }
+            let before = confirmed.load(Ordering::Relaxed);
+            let output = self.try_save(node, &[]);
+            stop.store(true, Ordering::Relaxed);
+            assert!(output.status.success(), "{output:?}");
+            before
+        })
+    }
+}
+
+#[track_caller]
+fn expect_failure(output: &Output, words: &str) {
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && text.contains(words),
+        "{output:?}"
+    );
+}
+
+/// The publisher alternates between the queues, so one instant has them at most one message apart.
+#[track_caller]
+fn expect_one_instant(channel: &Channel, confirmed: u32) {
+    expect_soon("whether the queues are back", &true, || {
+        QUEUES
+            .iter()
+            .all(|queue| channel.ready(queue) >= confirmed.into())
+    });
+    let [quorum, classic] = QUEUES.map(|queue| take_numbered(channel, queue));
+    assert!(
+        quorum == classic || quorum == classic + 1,
+        "{quorum} and {classic}"
+    );
+}
+
+fn cluster_id(data_dir: &Path) -> String {
+    let file = std::fs::read(data_dir.join("identity.json")).expect("It is stored.");
+    let json: serde_json::Value = serde_json::from_slice(&file).expect("JSON.");
+    json["contents"]["identity"]["cluster_id"].to_string()
+}
+
+#[test]
+fn a_standalone_node_is_saved_under_load_and_restored() {
+    let mut broker = BrokerProcess::start_with(&SMALL);
+    declare(&Connection::open(broker.address()).channel(1));
+    let archive = Archive::new();
+    let confirmed = archive.save_under_load(&broker);
+    expect_failure(&archive.try_save(&broker, &[]), "already exists");
+    let links = std::fs::read_dir(broker.data_dir().join("backup"));
+    assert_eq!(links.expect("It was created.").count(), 0);
+    broker.kill9();
+    expect_failure(&archive.try_restore(&broker, &[]), "already contains");
+
+    broker.empty_disk();
+    let whole = std::fs::read(archive.path()).expect("It was saved.");
+    let mut flipped = whole.clone();
+    let body_at = whole.windows(64).position(|bytes| bytes == [b'x'; 64]);
+    flipped[body_at.expect("A body.")] ^= 1;
+    for damaged in [&whole[..100], &whole[..whole.len() / 2], &flipped] {
+        std::fs::write(archive.path(), damaged).expect("It can be written.");
+        expect_failure(
+            &archive.try_restore(&broker, &[]),
+            "the backup is not usable",
+        );
+    }
+    broker.expect_unready_start(None, &[], "run `sluicemq restore` again");
+    std::fs::write(archive.path(), whole).expect("It can be written.");
+    archive.restore(&broker, &[]);
+    broker.restart();
+    expect_one_instant(&Connection::open(broker.address()).channel(1), confirmed);
+}
+
+#[test]
+fn a_whole_cluster_is_saved_at_one_instant_and_restored_with_a_new_id() {
+    let mut trio = Trio::of_nodes(3, &SMALL);
+    declare(&trio.channel(2));
+    let archive = Archive::new();
+    let confirmed = archive.save_under_load(trio.node(1));
+    let mut ids = BTreeSet::from([cluster_id(trio.node(1).data_dir())]);
+    for node in 1..=3 {
+        trio.lose_disk(node);
+        archive.restore(trio.node(node), &["--new-cluster"]);
+        ids.insert(cluster_id(trio.node(node).data_dir()));
+    }
+    assert_eq!(ids.len(), 2, "{ids:?}");
+    trio.restart(&[1, 2, 3]);
+    trio.expect_voters(["quorum".to_owned()].into_iter());
+    expect_one_instant(&trio.channel(3), confirmed);
+}
+
+#[test]
+fn a_restored_member_cannot_elect_a_leader_that_lacks_confirmed_messages() {
+    let mut trio = Trio::start();
+    declare(&trio.channel(3));
+    publish(&trio.channel(3), &QUEUES, 0..10);
+    let archive = Archive::new();
+    archive.save(trio.node(1));
+    trio.terminate_nodes(&[2]);
+    publish(&trio.channel(1), &["quorum"], 10..100);
+    trio.kill(1);
+    trio.lose_disk(3);
+    archive.restore(trio.node(3), &[]);
+
+    std::thread::scope(|scope| {
+        for node in [2, 3] {
+            let node = trio.node(node);
+            scope.spawn(|| node.expect_unready_start(None, &[], "waiting for a majority"));
+        }
+    });
+    trio.restart(&[1, 2, 3]);
+    trio.expect_voters(["quorum".to_owned()].into_iter());
+    trio.channel(3).expect_ready("quorum", 100);
+    assert_eq!(take_numbered(&trio.channel(2), "classic"), 10);
+}
+
+#[test]
+fn a_node_that_is_down_is_left_out_only_on_request() {
+    let mut trio = Trio::start();
+    declare(&trio.channel(1));
+    publish(&trio.channel(1), &QUEUES, 0..10);
+    trio.lose_disk(3);
+    trio.expect_missed(1);
+    let archive = Archive::new();
+    expect_failure(
+        &archive.try_save(trio.node(1), &[]),
+        "node 3 cannot be reached",
+    );
+    let output = archive.try_save(trio.node(1), &["--skip-unreachable"]);
+    assert!(output.status.success(), "{output:?}");
+
+    for node in 1..=2 {
+        trio.lose_disk(node);
+        archive.restore(trio.node(node), &["--new-cluster=second"]);
+    }
+    let refused = archive.try_restore(trio.node(3), &["--new-cluster=second"]);
+    expect_failure(&refused, "no data of node 3");
+    trio.restart(&[1, 2, 3]);
+    expect_one_instant(&trio.channel(3), 10);
+}
