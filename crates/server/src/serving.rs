@@ -155,7 +155,10 @@ mod tests {
             Err(io::Error::other("torn"))
         });
         let failure = serving.ended().await;
-        assert_eq!(failure.to_string(), "`listeners.management` ended: torn");
+        assert_eq!(
+            failure.to_string(),
+            "listener `listeners.management` stopped unexpectedly: torn"
+        );
         assert_eq!(failure.exit_code(), 70);
     }
 }

@@ -1,13 +1,14 @@
 //! Captures of a running storage, read after it has flushed, compacted and recycled their files.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use storage::{BackupImage, Options};
+use storage::{BackupImage, Options, Storage};
 
 use crate::support::disk::SimulatedDisk;
 use crate::support::history::History;
 use crate::support::running::{DIR, Running};
-use crate::support::shelf::{Command, model};
+use crate::support::shelf::{Command, Shelf, model};
 use crate::support::{Dice, wait_until};
 
 fn options() -> Options {
@@ -51,12 +52,11 @@ fn an_image_holds_what_was_reported_before_the_capture_and_nothing_after_it() {
         append(&mut running, 200);
         running.flush();
 
-        let restored = Running::start_with(options(), SimulatedDisk::with_files(files_of(image)));
-        assert!((reported..=200).contains(&restored.index), "seed {seed}");
-        assert!(
-            restored.shelf.contents() == model(&log, restored.index),
-            "seed {seed}"
-        );
+        let copy = Arc::new(SimulatedDisk::with_files(files_of(image)));
+        let (storage, recovery) = Storage::open_on(copy, Path::new(DIR), options()).unwrap();
+        let (shelf, _, durable) = Shelf::recover(storage.segments(), recovery, None).unwrap();
+        assert!((reported..=200).contains(&durable), "seed {seed}");
+        assert!(shelf.contents() == model(&log, durable), "seed {seed}");
         let files = running.disk.files();
         assert!(
             !files
