@@ -123,22 +123,6 @@ pub(crate) enum Step {
 }
 
 impl Assembly {
-    /// Bytes of the body that are kept here.
-    pub(crate) fn kept_bytes(&self) -> usize {
-        match self {
-            Self::AwaitHeader(_) => 0,
-            Self::AwaitBody { content, .. } => content.body.len(),
-        }
-    }
-
-    /// Size of the body that its header announced; 0 for one above `size_max`, which is not kept.
-    pub(crate) fn announced_bytes(&self, size_max: u64) -> u64 {
-        match self {
-            Self::AwaitBody { content, .. } if content.body_size <= size_max => content.body_size,
-            Self::AwaitHeader(_) | Self::AwaitBody { .. } => 0,
-        }
-    }
-
     /// The fault of a frame that does not belong here, for instance a method.
     pub(crate) fn out_of_turn(&self) -> ProtocolFault {
         match self {

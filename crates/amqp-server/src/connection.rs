@@ -30,6 +30,7 @@ use crate::outbox::FrameOutbox;
 use crate::pace::{Pace, REST_MAX};
 use crate::reply::{self, Close};
 use crate::serving::Serving;
+use crate::stalled_bodies::StallTimer;
 use crate::torrent::{PORTION_WAIT, Poured, Torrent};
 use crate::writer;
 
@@ -153,6 +154,7 @@ struct Running<R> {
     session_closed: bool,
     pace: Pace,
     torrent: Torrent,
+    stall_timer: StallTimer,
     /// Raised while it is one.
     low_water: Option<LowWater>,
     /// Since when, and at how many written bytes, the outbox keeps us from reading.
@@ -170,15 +172,13 @@ enum Gate {
     Outbox,
     /// What the client published waits for a queue, and it takes no messages.
     Held,
-    /// A body is under way that memory has no room for.
-    Memory,
     /// Its user or vhost has published as much as a limit allows, for so long.
     Paced(Duration),
 }
 
 impl Gate {
     fn lets_read(self) -> bool {
-        matches!(self, Gate::Open | Gate::Held | Gate::Memory)
+        matches!(self, Gate::Open | Gate::Held)
     }
 }
 
@@ -188,6 +188,8 @@ enum Event {
     Lost,
     Signal(Signal),
     Tick,
+    /// Partial messages are due for a check; with whether a frame was arriving.
+    StallCheck(bool),
     Read(io::Result<usize>),
     GateOpened,
     PauseEnded,
@@ -233,6 +235,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
             session_closed: false,
             pace: Pace::default(),
             torrent: Torrent::default(),
+            stall_timer: StallTimer::default(),
             low_water: None,
             stalled: None,
         }
@@ -263,6 +266,11 @@ impl<R: AsyncRead + Unpin> Running<R> {
                 Event::Lost => Err(End::Dropped(self.outbox.loss().to_string())),
                 Event::Signal(signal) => Box::pin(self.serving.signal(signal)).await,
                 Event::Tick => self.tick(gate),
+                Event::StallCheck(is_within_frame) => {
+                    self.stall_timer.restart(self.serving.has_partial_message());
+                    let is_blocked = gate != Gate::Open || self.serving.is_blocked();
+                    self.serving.check_progress(is_within_frame || is_blocked)
+                }
                 Event::Read(Ok(0)) => Err(End::Dropped("client closed the socket".into())),
                 Event::Read(Err(error)) => Err(End::Dropped(format!("socket error: {error}"))),
                 Event::Read(Ok(count)) => {
@@ -287,6 +295,9 @@ impl<R: AsyncRead + Unpin> Running<R> {
         let said = self.outbox.said();
         let (used, outcome) = self.serving.frames(self.input.bytes()).await;
         self.input.consume(used);
+        let has_partial_frame = !self.input.bytes().is_empty();
+        self.stall_timer
+            .read(self.serving.has_partial_message(), has_partial_frame);
         let pays = self.pace.read(used, self.serving.publishes(), said);
         let can_wait = self.serving.can_wait();
         let poured = (can_wait && !self.session.consumes()).then(|| Poured {
@@ -338,9 +349,6 @@ impl<R: AsyncRead + Unpin> Running<R> {
         if self.session.is_held() {
             return Gate::Held;
         }
-        if self.serving.lacks_memory() {
-            return Gate::Memory;
-        }
         // Only publishers add to the pressure; whoever consumes is read, its acks free memory.
         if self.serving.publishes() > 0 && self.session.must_wait() {
             return Gate::Pressure;
@@ -362,6 +370,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
             pace,
             low_water,
             stalled,
+            stall_timer,
             ..
         } = self;
         let pause = match gate {
@@ -375,6 +384,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
             () = outbox.lost() => Event::Lost,
             signal = session.signal() => Event::Signal(signal),
             _ = ticks.tick() => Event::Tick,
+            is_within_frame = stall_timer.due() => Event::StallCheck(is_within_frame),
             count = async {
                 if low_water.is_some() {
                     match tokio::time::timeout(PORTION_WAIT, input.fill(reader)).await {

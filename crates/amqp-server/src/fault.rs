@@ -102,6 +102,12 @@ pub(crate) enum ProtocolFault {
     /// More half-received bodies than one connection may keep here.
     #[error("incomplete messages of this connection exceed {max} bytes")]
     AssemblyFull { max: u64 },
+    /// The same for their properties, which stay in memory.
+    #[error("the properties of this connection's incomplete messages exceed {max} bytes")]
+    AssemblyHeadersFull { max: u64 },
+    /// A body was begun and not continued.
+    #[error("the message body on channel {channel} made no progress for {seconds} s")]
+    BodyStalled { channel: u16, seconds: u64 },
 }
 
 impl ProtocolFault {
@@ -135,7 +141,9 @@ impl ProtocolFault {
             | Self::UnexpectedInOpening => ReplyCode::ChannelError,
             Self::UnimplementedMethod => ReplyCode::CommandInvalid,
             Self::FlowNotImplemented => ReplyCode::NotImplemented,
-            Self::AssemblyFull { .. } => ReplyCode::ResourceError,
+            Self::AssemblyFull { .. }
+            | Self::AssemblyHeadersFull { .. }
+            | Self::BodyStalled { .. } => ReplyCode::ResourceError,
         }
     }
 

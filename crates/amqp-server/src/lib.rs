@@ -8,6 +8,7 @@
 mod ending;
 mod fault;
 mod options;
+mod partial_messages;
 mod reply;
 
 mod listener;
@@ -27,6 +28,7 @@ mod dispatch;
 mod in_a_row;
 mod input;
 mod serving;
+mod stalled_bodies;
 mod torrent;
 
 mod out_buffer;

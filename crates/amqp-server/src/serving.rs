@@ -22,11 +22,9 @@ use crate::handshake::Tuned;
 use crate::in_a_row::Sequel;
 use crate::options::{AmqpServerOptions, MESSAGE_SIZE_CEILING};
 use crate::outbox::FrameOutbox;
+use crate::partial_messages::PartialMessages;
 use crate::reply::{self, Close};
-
-/// Bytes of half-received bodies that one connection may keep, over all its channels: four of
-/// the largest messages, and never less than this.
-const ASSEMBLY_BYTES_MIN: u64 = 64 << 20;
+use crate::stalled_bodies::STALL_TIME;
 
 /// What became of a frame.
 enum Accepted<'a> {
@@ -47,10 +45,8 @@ pub(crate) struct Serving {
     pub(crate) obeys_client_flow: bool,
     decoder: FrameDecoder,
     message_size_max: u64,
-    assembly_bytes: u64,
-    assembly_bytes_max: u64,
-    /// Bodies that are announced and not complete, by their whole sizes.
-    announced_bytes: u64,
+    /// Made when the first message arrives in several parts.
+    partial: Option<Box<PartialMessages>>,
     /// connection.blocked was said and not yet taken back.
     blocked: bool,
     /// Messages that the last turn published.
@@ -78,9 +74,7 @@ impl Serving {
             obeys_client_flow: options.obeys_client_flow,
             decoder: FrameDecoder::new(tuned.frame_max),
             message_size_max,
-            assembly_bytes: 0,
-            announced_bytes: 0,
-            assembly_bytes_max: ASSEMBLY_BYTES_MIN.max(4 * message_size_max),
+            partial: None,
             blocked: false,
             publishes: 0,
             paused: false,
@@ -231,6 +225,7 @@ impl Serving {
     /// Ends all channels; their publishes so far count.
     pub(crate) async fn close_channels(&mut self) {
         self.session.silence();
+        self.partial = None;
         let closing = self.channels.take_all().into_iter().map(|mut open| {
             if open.touched {
                 open.channel.end_turn();
@@ -423,64 +418,87 @@ impl Serving {
         let Some(assembly) = assembly else {
             return Err(Cause::from(ProtocolFault::ContentWithoutPublish).at(MethodId::NONE));
         };
-        self.assembly_bytes -= assembly.kept_bytes() as u64;
-        let announced = assembly.announced_bytes(self.message_size_max);
         let step = match frame.kind {
             FrameKind::Header => assembly.header(frame.payload),
             _ => assembly.body(frame.payload, self.message_size_max),
         };
-        let next = match &step {
-            Ok(Step::More(assembly)) => assembly.announced_bytes(self.message_size_max),
-            _ => 0,
-        };
-        self.announce(announced, next);
         let failed = |fault: ProtocolFault| {
             let at = fault.method_of_content();
             Cause::from(fault).at(at)
         };
         match step.map_err(failed)? {
-            Step::More(assembly) => self.keep(number, assembly)?,
-            Step::Complete(content) => self.assembled(number, &content)?,
+            Step::More(assembly) => self.keep(number, assembly, frame.kind == FrameKind::Header)?,
+            Step::Complete(mut content) => {
+                if let Some(partial) = &mut self.partial {
+                    partial
+                        .complete(number, &mut content)
+                        .map_err(refused_publish)?;
+                }
+                self.assembled(number, &content)?;
+            }
         }
         Ok(DONE)
     }
 
-    fn keep(&mut self, number: u16, assembly: Assembly) -> Result<(), Failure> {
-        self.assembly_bytes += assembly.kept_bytes() as u64;
-        if self.assembly_bytes > self.assembly_bytes_max {
-            let fault = ProtocolFault::AssemblyFull {
-                max: self.assembly_bytes_max,
-            };
-            return Err(Cause::from(fault).at(MethodId::BASIC_PUBLISH));
+    /// Keeps a message whose header, or a further part of whose body, has just arrived.
+    fn keep(&mut self, number: u16, mut assembly: Assembly, is_new: bool) -> Result<(), Failure> {
+        let Some(open) = self.channels.open(number) else {
+            return Ok(());
+        };
+        if let Assembly::AwaitBody { content, .. } = &mut assembly {
+            // rabbitmq: a message that is too large is refused for that, whatever else is wrong.
+            if is_new && content.body_size <= self.message_size_max {
+                let PublishCall {
+                    exchange,
+                    routing_key,
+                    ..
+                } = &content.call;
+                let size = content.body_size as usize;
+                let checked =
+                    open.channel
+                        .check_announced(exchange, routing_key, &content.properties, size);
+                checked.map_err(refused_publish)?;
+            }
+            let partial = self.partial.get_or_insert_with(|| {
+                Box::new(PartialMessages::new(
+                    self.session.incoming_bodies(),
+                    self.message_size_max,
+                ))
+            });
+            partial
+                .advance(number, content)
+                .map_err(|cause| cause.at(MethodId::BASIC_PUBLISH))?;
         }
-        if let Some(open) = self.channels.open(number) {
-            open.assembly = Some(assembly);
-        }
+        open.assembly = Some(assembly);
         Ok(())
     }
 
     fn forget_assembly(&mut self, number: u16) {
-        if let Some(assembly) = self
-            .channels
-            .open(number)
-            .and_then(|open| open.assembly.take())
-        {
-            self.assembly_bytes -= assembly.kept_bytes() as u64;
-            self.announce(assembly.announced_bytes(self.message_size_max), 0);
+        if let Some(open) = self.channels.open(number) {
+            open.assembly = None;
+        }
+        if let Some(partial) = &mut self.partial {
+            partial.forget(number);
         }
     }
 
-    /// What is announced is charged before it arrives.
-    fn announce(&mut self, before: u64, after: u64) {
-        if before != after {
-            self.announced_bytes = self.announced_bytes - before + after;
-            self.session.announce(before, after);
-        }
+    /// Whether a message has begun to arrive and is not complete.
+    pub(crate) fn has_partial_message(&self) -> bool {
+        self.partial
+            .as_ref()
+            .is_some_and(|partial| !partial.is_empty())
     }
 
-    /// Whether a body is under way that memory has no room for.
-    pub(crate) fn lacks_memory(&self) -> bool {
-        self.announced_bytes > 0 && self.session.lacks_memory()
+    /// Ends the connection if one of its partial messages has stalled. `is_excused` says that the
+    /// client could not have made progress since the last check.
+    pub(crate) fn check_progress(&mut self, is_excused: bool) -> Result<(), End> {
+        let partial = self.partial.as_mut();
+        let Some(channel) = partial.and_then(|partial| partial.find_stalled(is_excused)) else {
+            return Ok(());
+        };
+        let seconds = STALL_TIME.as_secs();
+        let fault = ProtocolFault::BodyStalled { channel, seconds };
+        Err(End::Closed(Close::fault(&fault, MethodId::BASIC_PUBLISH)))
     }
 
     fn assembled(&mut self, number: u16, content: &assembler::Content) -> Result<(), Failure> {
@@ -512,13 +530,6 @@ impl Serving {
             return Ok(());
         };
         open.channel.publish(publish).map_err(refused_publish)
-    }
-}
-
-/// What a lost connection announced will not come.
-impl Drop for Serving {
-    fn drop(&mut self) {
-        self.session.announce(self.announced_bytes, 0);
     }
 }
 

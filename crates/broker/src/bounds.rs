@@ -1,5 +1,7 @@
 //! Every bound of the running node, with the sum in the comments.
 
+use std::ops::RangeInclusive;
+
 /// Signals that wait for one connection: one close per channel at most (2,047), one close of the
 /// connection, and a few alarms.
 pub(crate) const SIGNALS_MAX: usize = 2_100;
@@ -24,7 +26,23 @@ pub(crate) const DISPATCH_SLICE_BYTES: usize = 256 << 10;
 pub(crate) const ROUTES_CACHED_MAX: usize = 1_024;
 
 /// Bytes of publishes that one transaction may hold.
-pub(crate) const TRANSACTION_BYTES_MAX: usize = 256 << 20;
+pub(crate) const TRANSACTION_BYTES_MAX: u64 = 256 << 20;
+
+/// Memory that a transaction may always take, so that large ones cannot crowd out small ones.
+pub(crate) const TRANSACTION_EXEMPT_BYTES: u64 = 16 << 10;
+
+/// Memory that the partial messages of a connection may always take: one read.
+pub(crate) const INCOMING_EXEMPT_BYTES: u64 = 128 << 10;
+
+/// Disk space for the partial messages of all connections.
+pub(crate) const INCOMING_DISK_BYTES_MAX: u64 = 4 << 30;
+
+/// Partial messages, open transactions and staged messages may each keep this part of the memory
+/// watermark in memory.
+pub(crate) const BUFFER_PART: u64 = 8;
+
+/// That share, however low the watermark is, and without one.
+pub(crate) const BUFFER_SHARE_BYTES: RangeInclusive<u64> = 4 << 20..=1 << 30;
 
 /// Users and vhosts whose connections in a second are remembered; those at rest are forgotten when
 /// there are more.

@@ -74,8 +74,8 @@ pub struct Channel {
     /// What was published in this turn, for the exchanges' counters.
     sending: Sending,
     transaction: Transaction<transaction::HeldPublish, QueueId>,
-    /// Bytes of the publishes that the transaction holds.
-    transaction_bytes: usize,
+    /// The contents of the publishes that the transaction holds, if there are any.
+    uncommitted: Option<Box<crate::flow::uncommitted::UncommittedStore>>,
     /// What it has settled in replicated queues.
     last_settles: LastSettles,
     /// Whether it has settled something in a logged queue that only this node of a cluster has.
@@ -106,7 +106,7 @@ impl Channel {
             cancels_held: false,
             sending: Sending::default(),
             transaction: Transaction::new(),
-            transaction_bytes: 0,
+            uncommitted: None,
             last_settles: LastSettles::default(),
             has_settled_locally: false,
         }

@@ -10,19 +10,23 @@ pub(crate) mod alarm;
 mod freed;
 pub(crate) mod gate;
 pub(crate) mod hold;
+pub(crate) mod incoming_body;
 mod known_size;
 mod lines;
 pub(crate) mod memory;
 mod memory_limit;
 pub(crate) mod parked;
 pub(crate) mod patrol;
+pub(crate) mod remote_lines;
 pub(crate) mod session;
 pub(crate) mod spill;
+pub(crate) mod uncommitted;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use broker_core::Refusal;
 use broker_core::flow::{HoldBounds, Levers};
 use broker_core::metadata::QueueId;
 use broker_core::queue::HolderId;
@@ -88,6 +92,8 @@ pub(crate) struct Flow {
     pub(crate) tally: FlowTally,
     pub(crate) memory: MemoryTree,
     parked_disk_bytes: AtomicU64,
+    incoming_disk_bytes: AtomicU64,
+    uncommitted_disk_bytes: AtomicU64,
     /// Queues that hold their publishers for the memory of a part that they take too much of.
     /// Bounded by the queues.
     pub(crate) guilty: Mutex<FxHashSet<QueueId>>,
@@ -119,6 +125,8 @@ impl Flow {
                 },
             ),
             parked_disk_bytes: AtomicU64::new(0),
+            incoming_disk_bytes: AtomicU64::new(0),
+            uncommitted_disk_bytes: AtomicU64::new(0),
             guilty: Mutex::default(),
             rationed: Mutex::default(),
             watched: Mutex::default(),
@@ -163,6 +171,17 @@ impl Flow {
         !self.alarms.is_low_on_disk()
             && self.parked_disk_bytes.load(Ordering::Relaxed) + bytes
                 <= self.options.parked_disk_max_bytes
+    }
+
+    /// Refuses a commit that might have to wait while earlier commits have already exceeded the
+    /// disk space for waiting messages.
+    pub(crate) fn check_room_for_commit(&self) -> Result<(), Refusal> {
+        let limit = self.options.parked_disk_max_bytes;
+        if self.parked_disk_bytes.load(Ordering::Relaxed) <= limit {
+            return Ok(());
+        }
+        let what = "disk space for the messages of blocked publishers (bytes)".into();
+        Err(Refusal::TableFull { what, limit })
     }
 
     /// Bytes that wait in memory and on disk.

@@ -127,7 +127,7 @@ impl Node {
             elsewhere: Elsewhere::default(),
             publish_rates: PublishRates::default(),
             in_hand: InHandLimits::default(),
-            pressure: Pressure::default(),
+            pressure: Pressure::new(options.flow.memory_limit_bytes),
             flow,
             timers: Arc::default(),
             files: Files::default(),
@@ -542,7 +542,8 @@ impl Node {
     pub(crate) fn has_memory_for(&self, queue: &Queue, resident_bytes: u64, bytes: u64) -> bool {
         let memory = &self.flow.memory;
         let coming_bytes = bytes + self.pressure.staged_bytes();
-        !memory.must_look(bytes) || memory.takes(&queue.vhost, resident_bytes, coming_bytes)
+        let must_look = memory.must_look(bytes) || self.pressure.is_high();
+        !must_look || memory.takes(&queue.vhost, resident_bytes, coming_bytes)
     }
 
     /// Asks for all messages of a queue but the first `keep_bytes` of them to leave memory. Returns

@@ -242,6 +242,10 @@ pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -
 
 /// The last part of a commit that had to wait is settled.
 fn answer_late(holder: &Holder, receipt: &CommitReceipt) {
+    // The channel's number may be in use again.
+    if holder.flow.lock().ended {
+        return;
+    }
     let session = &holder.session;
     match receipt.was_refused() {
         false => {

@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 use crate::bounds::STAGED_BYTES_MAX;
+use crate::flow::memory::buffer_share;
 use crate::until::until;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Pressure {
+    bytes_max: usize,
     staged_bytes: AtomicUsize,
     /// The journal is beyond its cap: its room is for the records that end that.
     is_overdrawn: AtomicBool,
@@ -19,13 +21,23 @@ pub(crate) struct Pressure {
 }
 
 impl Pressure {
+    /// With the bound for a node of this memory watermark.
+    pub(crate) fn new(memory_limit_bytes: Option<u64>) -> Self {
+        Self {
+            bytes_max: STAGED_BYTES_MAX.min(buffer_share(memory_limit_bytes) as usize),
+            staged_bytes: AtomicUsize::new(0),
+            is_overdrawn: AtomicBool::new(false),
+            eased: Notify::new(),
+        }
+    }
+
     pub(crate) fn add(&self, bytes: usize) {
         self.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn remove(&self, bytes: usize) {
         let before = self.staged_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        if before > STAGED_BYTES_MAX / 2 && before - bytes <= STAGED_BYTES_MAX / 2 {
+        if before > self.bytes_max / 2 && before - bytes <= self.bytes_max / 2 {
             self.eased.notify_waiters();
         }
     }
@@ -47,11 +59,11 @@ impl Pressure {
 
     /// Whether publishers must wait.
     pub(crate) fn is_high(&self) -> bool {
-        self.is_above(STAGED_BYTES_MAX)
+        self.is_above(self.bytes_max)
     }
 
     /// Returns once the sum is under half of its bound.
     pub(crate) async fn eased(&self) {
-        until(&self.eased, || !self.is_above(STAGED_BYTES_MAX / 2)).await;
+        until(&self.eased, || !self.is_above(self.bytes_max / 2)).await;
     }
 }

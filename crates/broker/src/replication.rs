@@ -14,6 +14,7 @@ mod away;
 mod backup;
 mod balance;
 pub(crate) mod calls;
+mod capacity;
 pub(crate) mod enquiry;
 mod errands;
 mod figures;

@@ -390,6 +390,11 @@ impl Session {
         ingest.sub(before.saturating_sub(after));
     }
 
+    /// Returns the accounting for this connection's partly received messages.
+    pub fn incoming_bodies(&self) -> crate::IncomingBodies {
+        crate::IncomingBodies::new(self.node.clone(), self.shared.clone())
+    }
+
     /// Whether the client takes messages as well, or did.
     pub fn consumes(&self) -> bool {
         self.shared.flow.consumes()

@@ -64,12 +64,19 @@ fn content_frames(channel: u16, body: &[u8]) -> Vec<u8> {
     frames.split_off(method)
 }
 
+fn kept_bytes(assembly: &Assembly) -> usize {
+    match assembly {
+        Assembly::AwaitHeader(_) => 0,
+        Assembly::AwaitBody { content, .. } => content.body.len(),
+    }
+}
+
 #[test]
 fn a_body_in_pieces_is_put_together() {
     let assembly = more(begun().header(&header(6)));
     let assembly = more(assembly.body(b"abc", SIZE_MAX));
     let assembly = more(assembly.body(b"", SIZE_MAX));
-    assert_eq!(assembly.kept_bytes(), 3);
+    assert_eq!(kept_bytes(&assembly), 3);
     let content = complete(assembly.body(b"def", SIZE_MAX));
     assert_eq!(content.body, b"abcdef");
     assert_eq!(content.properties, [0, 0]);
@@ -96,7 +103,7 @@ fn a_body_over_the_limit_is_counted_but_not_kept() {
     let mut assembly = more(begun().header(&header(SIZE_MAX + 1)));
     for _ in 0..16 {
         assembly = more(assembly.body(&[0; 1 << 16], SIZE_MAX));
-        assert_eq!(assembly.kept_bytes(), 0);
+        assert_eq!(kept_bytes(&assembly), 0);
     }
     let content = complete(assembly.body(&[0], SIZE_MAX));
     assert_eq!((content.body.len(), content.body_size), (0, SIZE_MAX + 1));

@@ -74,6 +74,11 @@ impl<P, K: Copy + Ord> Transaction<P, K> {
         Ok(())
     }
 
+    /// The publishes that are held, oldest first.
+    pub fn publishes(&self) -> &[P] {
+        &self.publishes
+    }
+
     fn check_room(&self, more: usize) -> Result<(), Refusal> {
         if self.len() + more <= TRANSACTION_ITEMS_MAX {
             return Ok(());

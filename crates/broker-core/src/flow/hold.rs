@@ -229,15 +229,26 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
     /// Finds a place for a message of so many bytes. `memory` and `disk` say whether the node as a
     /// whole has room there.
     pub fn park(&mut self, bytes: u64, memory: bool, disk: bool) -> (Place, HoldEffects<C>) {
+        let fits_on_disk = disk && self.spilled_bytes + bytes <= self.bounds.spill_bytes;
+        if self.fits_in_memory(bytes, memory) || fits_on_disk {
+            return self.park_beyond_bounds(bytes, memory);
+        }
         let mut out = HoldEffects::new();
-        if memory && self.memory_bytes + bytes <= self.bounds.memory_bytes {
+        self.reject_all(&mut out);
+        (Place::Nowhere, out)
+    }
+
+    fn fits_in_memory(&self, bytes: u64, memory: bool) -> bool {
+        memory && self.memory_bytes + bytes <= self.bounds.memory_bytes
+    }
+
+    /// As [`Self::park`], for a message that must not be refused: it may exceed the bound on disk.
+    pub fn park_beyond_bounds(&mut self, bytes: u64, memory: bool) -> (Place, HoldEffects<C>) {
+        let mut out = HoldEffects::new();
+        if self.fits_in_memory(bytes, memory) {
             self.memory_bytes += bytes;
             self.parked += 1;
             return (Place::Memory, out);
-        }
-        if !disk || self.spilled_bytes + bytes > self.bounds.spill_bytes {
-            self.reject_all(&mut out);
-            return (Place::Nowhere, out);
         }
         self.spilled_bytes += bytes;
         self.parked += 1;

@@ -55,6 +55,23 @@ impl Channel {
         self.publish_row(publish, || None)
     }
 
+    /// Checks a publish whose body of this size is still to be received.
+    ///
+    /// # Errors
+    /// The user may not publish it.
+    pub fn check_announced(
+        &mut self,
+        exchange: &str,
+        routing_key: &str,
+        properties: &[u8],
+        body_bytes: usize,
+    ) -> Result<(), Refusal> {
+        let properties = Properties::trusted(properties);
+        self.access
+            .check_publish(&self.node, exchange, routing_key, properties)?;
+        self.access.check_size(body_bytes)
+    }
+
     /// The same, and then for each content that `more` has: publishes that differ from the first in nothing else, and
     /// that have all come by now.
     ///
@@ -397,12 +414,14 @@ impl Channel {
         // What is on its way to the same queues is ahead of what waits.
         self.inline.end(node);
         let mut waiting: Option<Arc<ParkedMessage>> = None;
+        let is_of_commit = receipt.is_some();
+        let may_wait = |queue: &Queue| is_of_commit || !holder.is_refused_by(queue.id);
         for (queue, bytes) in closed {
-            if waiting.is_none() && !holder.is_refused_by(queue.id) {
-                waiting = ParkedMessage::new(node, holder, meta, message);
+            if waiting.is_none() && may_wait(&queue) {
+                waiting = ParkedMessage::new(node, holder, meta, message, is_of_commit);
             }
             // One that found no room is refused by every queue that it waits for.
-            let message = waiting.clone().filter(|_| !holder.is_refused_by(queue.id));
+            let message = waiting.clone().filter(|_| may_wait(&queue));
             let Some(message) = message else {
                 self.confirms_due |= self.refuse(publish, &queue, origin());
                 continue;
@@ -412,6 +431,7 @@ impl Channel {
                 bytes,
                 origin: origin(),
                 since: meta.published_at,
+                ticket: 0,
             };
             match queue.gate.park(node, &queue, holder, parked) {
                 None => queue.let_in(node),
@@ -590,6 +610,23 @@ impl Prepared {
             ..self.clone()
         });
         parts.collect()
+    }
+
+    /// Whether a message of this size passes all its queues' gates without a check.
+    pub(super) fn is_free(&self, node: &Node, body_bytes: usize) -> bool {
+        self.route.is_free(node, body_bytes)
+    }
+
+    /// The memory that it keeps alive. A route counts unless it is that of the `previous` publish.
+    pub(super) fn heap_bytes(&self, previous: Option<&Self>) -> usize {
+        let is_shared = previous.is_some_and(|previous| Arc::ptr_eq(&previous.route, &self.route));
+        let route_bytes = match is_shared {
+            true => 0,
+            false => size_of::<Route>() + self.route.queues().count() * 2 * size_of::<u64>(),
+        };
+        route_bytes
+            + size_of_val(&self.histories[..])
+            + self.properties.as_ref().map_or(0, Vec::len)
     }
 
     /// The ids of the queues and stores that it goes to.

@@ -8,7 +8,7 @@ use broker_core::channel::TransactionParts;
 
 use super::Channel;
 use super::publish::{Prepared, Publish};
-use crate::bounds::TRANSACTION_BYTES_MAX;
+use crate::flow::uncommitted::{UncommittedBytes, UncommittedStore};
 use crate::origin::CommitReceipt;
 
 /// A publish that waits for the commit.
@@ -16,8 +16,9 @@ pub(super) struct HeldPublish {
     exchange: String,
     routing_key: String,
     mandatory: bool,
-    properties: Vec<u8>,
-    body: Vec<u8>,
+    property_bytes: usize,
+    body_bytes: usize,
+    content: UncommittedBytes,
     prepared: Prepared,
 }
 
@@ -41,21 +42,23 @@ impl Channel {
         publish: &Publish<'_>,
         prepared: Prepared,
     ) -> Result<(), Refusal> {
-        let bytes = publish.properties.len() + publish.body.len();
-        if self.transaction_bytes + bytes > TRANSACTION_BYTES_MAX {
-            let limit = TRANSACTION_BYTES_MAX as u64;
-            return Err(Refusal::TableFull {
-                what: "transaction size (bytes)".into(),
-                limit,
-            });
-        }
-        self.transaction_bytes += bytes;
+        let previous = self.transaction.publishes().last();
+        // The list of publishes doubles when it grows.
+        let overhead_bytes = 2 * size_of::<HeldPublish>()
+            + publish.exchange.len()
+            + publish.routing_key.len()
+            + prepared.heap_bytes(previous.map(|held| &held.prepared));
+        let store = self
+            .uncommitted
+            .get_or_insert_with(|| Box::new(UncommittedStore::new(self.node.clone())));
+        let content = store.keep([publish.properties, publish.body], overhead_bytes as u64)?;
         self.transaction.publish(HeldPublish {
             exchange: publish.exchange.to_owned(),
             routing_key: publish.routing_key.to_owned(),
             mandatory: publish.mandatory,
-            properties: publish.properties.to_owned(),
-            body: publish.body.to_owned(),
+            property_bytes: publish.properties.len(),
+            body_bytes: publish.body.len(),
+            content,
             prepared,
         })?;
         self.show_uncommitted();
@@ -77,24 +80,25 @@ impl Channel {
     /// The channel is not transactional, or a queue refused a message.
     pub async fn tx_commit(&mut self) -> Result<bool, Refusal> {
         self.mode.check_tx()?;
-        self.transaction_bytes = 0;
+        let is_free = |held: &HeldPublish| held.prepared.is_free(&self.node, held.body_bytes);
+        if !self.transaction.publishes().iter().all(is_free) {
+            self.node.flow.check_room_for_commit()?;
+        }
         let TransactionParts {
             publishes,
             settlements,
         } = self.transaction.commit();
         self.show_uncommitted();
         let receipt = Arc::new(CommitReceipt::default());
-        for mut held in publishes {
-            held.prepared.forget_deleted(&self.node);
-            let publish = Publish {
-                exchange: &held.exchange,
-                routing_key: &held.routing_key,
-                mandatory: held.mandatory,
-                immediate: false,
-                properties: &held.properties,
-                body: &held.body,
-            };
-            self.send(&publish, &held.prepared, Some(&receipt));
+        if let Some(mut store) = self.uncommitted.take() {
+            for held in publishes {
+                self.commit_publish(held, &mut store, &receipt)?;
+                // A transaction can be larger than the memory for messages on their way to disk.
+                if self.node.pressure.is_high() {
+                    self.end_turn();
+                    self.node.pressure.eased().await;
+                }
+            }
         }
         if !settlements.is_empty() {
             // rabbitmq: what is published is in its queue before anything comes back to it.
@@ -113,6 +117,27 @@ impl Channel {
         }
     }
 
+    fn commit_publish(
+        &mut self,
+        mut held: HeldPublish,
+        store: &mut UncommittedStore,
+        receipt: &Arc<CommitReceipt>,
+    ) -> Result<(), Refusal> {
+        held.prepared.forget_deleted(&self.node);
+        let content = store.take(held.content)?;
+        let (properties, body) = content.split_at(held.property_bytes);
+        let publish = Publish {
+            exchange: &held.exchange,
+            routing_key: &held.routing_key,
+            mandatory: held.mandatory,
+            immediate: false,
+            properties,
+            body,
+        };
+        self.send(&publish, &held.prepared, Some(receipt));
+        Ok(())
+    }
+
     /// `tx.rollback`: publishes are dropped, settled deliveries are unacknowledged again.
     ///
     /// # Errors
@@ -120,7 +145,7 @@ impl Channel {
     // rabbitmq: nothing is requeued by a rollback.
     pub fn tx_rollback(&mut self) -> Result<(), Refusal> {
         self.mode.check_tx()?;
-        self.transaction_bytes = 0;
+        self.uncommitted = None;
         let mut deliveries = self.holder.deliveries.lock();
         self.transaction.rollback(&mut deliveries.unacked);
         deliveries.uncommitted = Vec::new();

@@ -4,19 +4,21 @@
 //! of each channel, and are let in round robin as room comes. While anybody waits, newcomers line
 //! up as well. A gate with nothing to watch costs a publisher one relaxed load.
 
+mod turns;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use broker_core::channel::Verdict;
-use broker_core::flow::{
-    Admit, CapacityLimits, Fullness, Overfull, QueueSubject, Turn, Underfull, allowance,
-};
+use broker_core::flow::{CapacityLimits, Fullness, Overfull, QueueSubject, Turn, Underfull};
 use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
 use broker_core::settings::{Overflow, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+pub(crate) use self::turns::LeaderState;
+use self::turns::{Released, Turns};
 use super::hold::Cause;
 use super::known_size::KnownSize;
 use super::lines::Lines;
@@ -95,6 +97,7 @@ pub(crate) struct GateState {
     under_way_at: Timestamp,
     /// Channels that the queue holds, those that wait and those that only tipped it.
     lines: Lines<Arc<Holder>, Parked>,
+    turns: Turns,
     /// Memory is full and the queue has more than its share of it.
     guilty: bool,
     /// The last message that was looked at found no room in memory.
@@ -141,6 +144,7 @@ impl GateState {
             known: KnownSize::default(),
             under_way_at: Timestamp::default(),
             lines: Lines::default(),
+            turns: Turns::default(),
             guilty: false,
             is_out_of_memory: false,
             memory: MemoryLimit::of(settings),
@@ -184,12 +188,14 @@ impl GateState {
     }
 
     fn size(&self) -> (u64, u64) {
-        self.known.total()
+        let ((bytes, messages), reserved) = (self.known.total(), self.turns.remote.reserved());
+        (bytes + reserved.bytes, messages + reserved.messages)
     }
 
-    fn is_closed_for_new(&self, node: &Node) -> bool {
+    fn is_closed_for_new(&self, node: &Node, now: Timestamp) -> bool {
         self.fullness.is_overfull()
             || self.lines.any_parked()
+            || self.turns.is_contended(now)
             || self.releasing
             || self.lacks_memory()
             || node.flow.alarms.any()
@@ -293,7 +299,7 @@ impl Gate {
         if state.closed {
             return Admission::In;
         }
-        if state.is_closed_for_new(node) || !state.has_memory(node, queue, load) {
+        if state.is_closed_for_new(node, now) || !state.has_memory(node, queue, load) {
             self.hold(node, queue, &mut state, holder);
             return Admission::Wait;
         }
@@ -348,13 +354,15 @@ impl Gate {
         node: &Node,
         queue: &Arc<Queue>,
         holder: &Arc<Holder>,
-        parked: Parked,
+        mut parked: Parked,
     ) -> Option<Parked> {
         let mut state = self.state();
         // It may have been let go since it was told to wait.
         if state.closed || !self.hold(node, queue, &mut state, holder) {
             return Some(parked);
         }
+        let waiting = state.lines.parked_of(holder.id).len();
+        parked.ticket = state.turns.issue_ticket(holder.id, waiting);
         state.lines.park(holder.id, parked)
     }
 
@@ -380,6 +388,10 @@ impl Gate {
             .min(state.known.under_way().memory_bytes);
         state.memory.beyond_bytes +=
             resident_bytes.saturating_sub(state.memory.resident_bytes + let_in);
+        let from_other_nodes = arrived
+            .messages
+            .saturating_sub(state.known.under_way().messages);
+        state.turns.remote.arrived(from_other_nodes);
         state.known.landed(arrived);
         state
             .memory
@@ -390,7 +402,8 @@ impl Gate {
             node.flow.watch(queue.id);
         }
         self.note(node, queue, now, state);
-        !state.lines.is_empty() && !state.fullness.is_overfull() && !state.lacks_memory()
+        let is_awaited = !state.lines.is_empty() || state.turns.remote.waiting_channels() > 0;
+        is_awaited && !state.fullness.is_overfull() && !state.lacks_memory()
     }
 
     /// As `size_changed`, for a queue of another node: that node says how many messages and bytes it has, or
@@ -503,6 +516,7 @@ impl Gate {
             let mut state = self.state();
             state.closed = true;
             let lines = std::mem::take(&mut state.lines);
+            state.turns = Turns::default();
             state.fullness.set_limits(None);
             self.set_flags(&state);
             for line in lines.iter() {
@@ -518,20 +532,28 @@ impl Gate {
 
     /// What may come in now, in the order of coming in. While a batch is on its way nobody else
     /// takes one: the order of each channel is kept.
-    fn next_batch(&self, node: &Node, queue: &Queue, now: Timestamp) -> Vec<Parked> {
+    fn next_batch(&self, node: &Node, queue: &Queue, has_leader: bool) -> Released {
+        let (now, mut released) = (clock::now(), Released::default());
         let mut state = self.state();
         if state.releasing || state.closed {
-            return Vec::new();
+            return released;
         }
-        let mut batch = Vec::new();
-        if !state.lacks_memory() && !node.flow.alarms.any() {
-            state.take_round_robin(node, queue, now, &mut batch);
+        let can_publish = !state.lacks_memory() && !node.flow.alarms.any();
+        let needs_grants = has_leader && state.fullness.limits().is_some();
+        if !needs_grants {
+            state.forget_leader();
         }
-        state.releasing = !batch.is_empty();
-        if batch.is_empty() {
+        if can_publish && needs_grants {
+            state.take_granted(node, queue, now, &mut released);
+            released.reports = state.take_reports();
+        } else if can_publish {
+            state.take_round_robin(node, queue, now, &mut released);
+        }
+        state.releasing = !released.messages.is_empty();
+        if released.messages.is_empty() {
             self.let_go(node, queue, &mut state);
         }
-        batch
+        released
     }
 
     fn end_batch(&self) {
@@ -558,6 +580,8 @@ impl Gate {
                 let resident_bytes = state.memory.resident_bytes;
                 state.memory.note(resident_bytes, 0);
             }
+            state.turns.remote.expire(now);
+            state.repeat_reports();
             self.note(node, queue, now, &mut state);
             let rest = state.memory.page_out_rest();
             if let Some(keep_bytes) = rest {
@@ -571,6 +595,7 @@ impl Gate {
             self.set_flags(&state);
             let again = !state.lines.is_empty()
                 || state.fullness.owes_a_turn()
+                || !state.turns.remote.is_empty()
                 || state.guilty
                 || rest.is_some();
             (overdue, late, again)
@@ -589,36 +614,6 @@ impl Gate {
 }
 
 impl GateState {
-    /// Each channel's head in turn, as long as there is room.
-    fn take_round_robin(
-        &mut self,
-        node: &Node,
-        queue: &Queue,
-        now: Timestamp,
-        batch: &mut Vec<Parked>,
-    ) {
-        let mut batch_bytes = 0;
-        while batch.len() < BATCH_MESSAGES_MAX && batch_bytes < BATCH_BYTES_MAX {
-            let Some(load) = self.lines.next().map(Parked::load) else {
-                return;
-            };
-            let (bytes, messages) = self.size();
-            let admit = Admit {
-                bytes,
-                messages,
-                next_bytes: load.bytes,
-            };
-            if !allowance(self.fullness.limits(), &self.fullness, admit)
-                || !self.has_memory(node, queue, load)
-            {
-                return;
-            }
-            batch.extend(self.lines.take_next());
-            batch_bytes += load.bytes;
-            self.depart(now, load);
-        }
-    }
-
     /// Takes out what waited too long, and names the channels that did.
     fn overdue(
         &mut self,
@@ -636,7 +631,13 @@ impl GateState {
         }
         let over_since = alarms.over_since();
         let is_late = |since: Timestamp| now.since(since.max(over_since)) >= Millis(timeout_ms);
-        let overdue = self.lines.take_heads(|head| is_late(head.since));
+        // Only a queue's own capacity may break a commit apart; memory comes back by paging.
+        let is_for_memory = !self.fullness.is_overfull()
+            && (self.lacks_memory() || self.is_out_of_memory || alarms.any());
+        let may_time_out = |head: &Parked| !(is_for_memory && head.is_of_commit());
+        let overdue = self
+            .lines
+            .take_heads(|head| is_late(head.since) && may_time_out(head));
         let late = self.lines.iter().map(|line| &line.holder);
         let late = late.filter(|holder| holder.held_since(queue).is_some_and(is_late));
         (overdue, late.cloned().collect())
@@ -646,13 +647,25 @@ impl GateState {
 impl Queue {
     /// Lets in what has room now, and lets go of the channels that nothing holds here any more.
     pub(crate) fn let_in(self: &Arc<Self>, node: &Node) {
+        let leader = node.capacity_leader(self);
         loop {
-            let batch = self.gate.next_batch(node, self, clock::now());
-            if batch.is_empty() {
+            let Released {
+                messages,
+                grants,
+                reports,
+            } = self.gate.next_batch(node, self, leader.is_some());
+            let is_last = messages.is_empty() && grants.is_empty();
+            node.spread_grants(self, grants);
+            if let Some(leader) = leader.filter(|_| !reports.is_empty()) {
+                node.send_reports(self.id, leader, reports);
+            }
+            if !messages.is_empty() {
+                self.enter(node, messages);
+                self.gate.end_batch();
+            }
+            if is_last {
                 return;
             }
-            self.enter(node, batch);
-            self.gate.end_batch();
         }
     }
 

@@ -147,12 +147,15 @@ impl Holder {
     }
 
     /// Finds a place for a message that must wait.
-    pub(crate) fn find_place(self: &Arc<Self>, node: &Node, len: u64) -> Place {
+    pub(crate) fn find_place(self: &Arc<Self>, node: &Node, len: u64, is_of_commit: bool) -> Place {
         let room = node.flow.has_disk(len)
             && self.spill.lock().len() + len <= 2 * node.flow.options.bounds.spill_bytes;
         let memory = node.flow.has_memory(len, node.pressure.staged_bytes());
         let mut flow = self.flow.lock();
-        let (place, effects) = flow.hold.park(len, memory, room);
+        let (place, effects) = match is_of_commit {
+            true => flow.hold.park_beyond_bounds(len, memory),
+            false => flow.hold.park(len, memory, room),
+        };
         self.carry_out(node, &mut flow, effects);
         place
     }
@@ -166,7 +169,7 @@ impl Holder {
 
     /// The channel has ended. What waits of a publisher without confirms comes in without it: the end of its
     /// channel is all that such a client has to go by. What would have been confirmed was not, and is
-    /// forgotten; so is what was refused.
+    /// forgotten; so is what was refused. A commit that has begun is completed.
     pub(crate) fn end_hold(self: &Arc<Self>, node: &Node) {
         let (queues, was_refused) = {
             let mut flow = self.flow.lock();
@@ -174,7 +177,8 @@ impl Holder {
             (std::mem::take(&mut flow.queues), was_refused)
         };
         for (queue, _) in queues {
-            match self.publishes_plainly() && !was_refused {
+            let is_transactional = self.facts.transactional.load(Ordering::Relaxed);
+            match is_transactional || self.publishes_plainly() && !was_refused {
                 true => queue.gate.outlive(self),
                 false => queue.gate.forget(self),
             }

@@ -46,6 +46,26 @@ impl<H, P> Lines<H, P> {
         !self.turns.is_empty()
     }
 
+    /// How many channels have something waiting.
+    pub(super) fn waiting_channels(&self) -> usize {
+        self.turns.len()
+    }
+
+    /// What a channel has waiting, oldest first.
+    pub(super) fn parked_of(&self, id: HolderId) -> impl ExactSizeIterator<Item = &P> {
+        let line = self.held.get(&id);
+        line.map(|line| line.parked.iter()).unwrap_or_default()
+    }
+
+    /// Takes a channel's first message out of turn.
+    pub(super) fn take_head_of(&mut self, id: HolderId) -> Option<P> {
+        // The leader grants in the same round robin, so the channel is usually among the first.
+        let turn = self.turns.iter().position(|turn| *turn == id)?;
+        self.turns.remove(turn);
+        self.turns.push_front(id);
+        self.take_next()
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Line<H, P>> {
         self.held.values()
     }

@@ -15,6 +15,7 @@ use broker_core::{Timestamp, VhostName};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
+use crate::bounds::{BUFFER_PART, BUFFER_SHARE_BYTES};
 use crate::content::{Batch, Content};
 
 /// What an entry takes beside its message: its place in the queue's table.
@@ -141,8 +142,10 @@ pub(crate) struct MemoryTree {
     pub(crate) consumers: Arc<Meter>,
     /// What waits with its publishers.
     pub(crate) parked: Arc<Meter>,
-    /// Bodies that were announced and are being received.
+    /// Messages that are being received.
     pub(crate) ingest: Arc<Meter>,
+    /// Publishes of open transactions.
+    pub(crate) transactions: Arc<Meter>,
     /// Bounded by the vhosts.
     vhosts: DashMap<VhostName, Arc<VhostMemory>>,
     /// The producers' share of the limit; 0 makes it one pool.
@@ -171,6 +174,7 @@ impl MemoryTree {
         let tree = Self {
             parked: producers.child(0),
             ingest: producers.child(0),
+            transactions: producers.child(0),
             vhosts: DashMap::new(),
             producer_percent: producer_percent.min(100),
             pools: Arc::new([Pool::new(producers.clone()), Pool::new(main.clone())]),
@@ -212,6 +216,11 @@ impl MemoryTree {
             Some(_) => &self.pools[0],
             None => self.whole(),
         }
+    }
+
+    /// See [`BUFFER_PART`].
+    pub(crate) fn buffer_share(&self) -> u64 {
+        buffer_share(self.main.limit())
     }
 
     pub(crate) fn whole(&self) -> &Pool {
@@ -317,8 +326,9 @@ impl MemoryTree {
             // A start brings back what it finds.
             self.excuse(self.main.used());
         }
-        // Who consumes is always read: what it has announced may go beyond.
-        let used = self.main.used().saturating_sub(self.ingest.used());
+        // These have bounds of their own, and never wait for memory.
+        let buffered = self.ingest.used() + self.transactions.used();
+        let used = self.main.used().saturating_sub(buffered);
         let Some(limit) = self.main.limit() else {
             return;
         };
@@ -336,7 +346,7 @@ impl MemoryTree {
 /// What one connection takes of the publishers' part beside its messages in queues.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
-    /// Bodies that were announced and are being received.
+    /// Messages that are being received.
     pub(crate) ingest: Arc<Meter>,
     /// What waits with its channels.
     pub(crate) parked: Arc<Meter>,
@@ -487,6 +497,12 @@ impl QueueMemory {
             less => shared.sub(less.unsigned_abs()),
         }
     }
+}
+
+/// See [`BUFFER_PART`].
+pub(crate) fn buffer_share(limit_bytes: Option<u64>) -> u64 {
+    let share = limit_bytes.unwrap_or(u64::MAX) / BUFFER_PART;
+    share.clamp(*BUFFER_SHARE_BYTES.start(), *BUFFER_SHARE_BYTES.end())
 }
 
 fn charge(meter: &Meter, before: u64, after: u64) {

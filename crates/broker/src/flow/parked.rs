@@ -30,15 +30,17 @@ enum ParkedBytes {
 }
 
 impl ParkedMessage {
-    /// Takes a message's bytes over; `None` when there is no room for it.
+    /// Takes a message's bytes over; `None` when there is no room for it. A part of a commit
+    /// always finds room, since its other parts may be in their queues already.
     pub(crate) fn new(
         node: &Node,
         holder: &Arc<Holder>,
         meta: EntryMeta,
         message: &NewMessage<'_>,
+        is_of_commit: bool,
     ) -> Option<Arc<Self>> {
         let len = message.blob_len() as u64;
-        let place = holder.find_place(node, len);
+        let place = holder.find_place(node, len, is_of_commit);
         let mut blob = Vec::with_capacity(len as usize);
         let bytes = match place {
             Place::Nowhere => return None,
@@ -49,7 +51,7 @@ impl ParkedMessage {
             }
             Place::Disk => {
                 record::put_blob(&mut blob, message);
-                match holder.spill.lock().write(&node.options.data_dir, &blob) {
+                match holder.spill.lock().write(&node.options.data_dir, &[&blob]) {
                     Ok(spot) => {
                         node.flow
                             .parked_disk_bytes
@@ -117,9 +119,16 @@ pub(crate) struct Parked {
     pub(crate) bytes: u32,
     pub(crate) origin: Origin,
     pub(crate) since: Timestamp,
+    /// Its number among the messages that have waited for the queue here; set by the gate.
+    pub(crate) ticket: u64,
 }
 
 impl Parked {
+    /// Whether it is a part of a transaction that is being committed.
+    pub(crate) fn is_of_commit(&self) -> bool {
+        matches!(self.origin, Origin::Commit { .. })
+    }
+
     pub(crate) fn load(&self) -> Load {
         Load::of(self.bytes, self.message.len)
     }

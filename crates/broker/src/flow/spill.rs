@@ -30,19 +30,23 @@ impl SpillFile {
         self.end
     }
 
-    /// Writes a message behind the others.
-    pub(crate) fn write(&mut self, dir: &Path, bytes: &[u8]) -> io::Result<Spot> {
+    /// Writes a message, given in parts, behind the others.
+    pub(crate) fn write(&mut self, dir: &Path, parts: &[&[u8]]) -> io::Result<Spot> {
         let file = match &self.file {
             Some(file) => file,
             None => self.file.insert(tempfile::tempfile_in(dir)?),
         };
-        file.write_all_at(bytes, self.end)?;
+        let mut len = 0;
+        for part in parts {
+            file.write_all_at(part, self.end + len)?;
+            len += part.len() as u64;
+        }
         let spot = Spot {
             at: self.end,
-            len: bytes.len() as u32,
+            len: len as u32,
         };
-        self.end += bytes.len() as u64;
-        self.live += bytes.len() as u64;
+        self.end += len;
+        self.live += len;
         Ok(spot)
     }
 
@@ -71,8 +75,8 @@ mod tests {
     fn messages_come_back_as_they_went_and_an_empty_file_is_given_up() {
         let dir = tempfile::tempdir().unwrap();
         let mut file = SpillFile::default();
-        let first = file.write(dir.path(), b"one").unwrap();
-        let second = file.write(dir.path(), b"second").unwrap();
+        let first = file.write(dir.path(), &[b"one"]).unwrap();
+        let second = file.write(dir.path(), &[b"sec", b"ond"]).unwrap();
         assert_eq!(file.read(second).unwrap(), "second");
         file.release(first);
         assert_eq!(file.read(second).unwrap(), "second");

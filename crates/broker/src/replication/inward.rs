@@ -505,6 +505,20 @@ impl Node {
                 }
             }
             Wire::Stay { queue } => self.led(queue).iter().for_each(|queue| queue.stay()),
+            Wire::Blocked { queue, reports } => {
+                if let Some(queue) = self.led(queue) {
+                    queue.on_blocked_channels(self, from.0, reports);
+                }
+            }
+            Wire::Granted {
+                queue,
+                grants,
+                leader,
+            } => {
+                if let Some(queue) = self.queue(QueueId(queue)) {
+                    queue.on_grants(self, &grants, leader);
+                }
+            }
             Wire::Renew => {
                 self.unsettle(from);
                 self.begin_anew(from);

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::figures::Figures;
 use crate::backup;
+use crate::flow::gate::LeaderState;
+use crate::flow::remote_lines::{Grant, Report};
 use crate::tenants::elsewhere::OpenByTenant;
 
 const VERSION: u8 = 1;
@@ -311,6 +313,18 @@ pub(super) enum Wire {
     /// The deletion was refused.
     Stay {
         queue: u64,
+    },
+    // From here on: `Skill::SharedCapacity`.
+    /// To the leader: these channels are blocked by the queue.
+    Blocked {
+        queue: u64,
+        reports: Vec<Report>,
+    },
+    /// From the leader: these messages may enter the queue.
+    Granted {
+        queue: u64,
+        grants: Vec<Grant>,
+        leader: LeaderState,
     },
 }
 

@@ -52,6 +52,8 @@ pub enum Skill {
     Identities,
     /// Nodes take part in a backup that another node coordinates.
     Backups,
+    /// The leader of a full queue shares its freed capacity among the channels of all nodes.
+    SharedCapacity,
 }
 
 impl Skill {
@@ -67,7 +69,7 @@ impl Skill {
             Self::Terms | Self::Reminders => 8,
             Self::Errands => 9,
             Self::Identities => 10,
-            Self::Backups => 11,
+            Self::Backups | Self::SharedCapacity => 11,
         }
     }
 }

@@ -77,3 +77,19 @@ async fn without_heartbeats_silence_is_no_fault() {
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert!(!served.is_finished());
 }
+
+#[tokio::test]
+async fn a_body_that_makes_no_progress_ends_its_connection() {
+    let world = World::new().await;
+    let (mut client, _) = open_with(&world, 0).await;
+    client.open_channel(1).await;
+    let publish = frame(1, 1, b"\0\x3c\0\x28\0\0\0\x01q\0");
+    let header = frame(2, 1, &[0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 3, 0xe9, 0, 0]);
+    client.send(&[publish, header].concat()).await;
+    tokio::time::advance(Duration::from_secs(25)).await;
+    client.send(&frame(3, 1, &[0; 10])).await;
+    tokio::time::sleep(Duration::from_secs(41)).await;
+    let closed = client.closed().await;
+    assert_eq!((closed.channel, closed.code), (0, 506));
+    assert!(closed.text.contains("no progress for 30 s"), "{closed:?}");
+}

@@ -1,0 +1,118 @@
+//! The limits on a connection's messages whose header has arrived and whose body has not.
+
+use std::collections::BTreeMap;
+
+use broker::IncomingBodies;
+use broker_core::Refusal;
+
+use crate::assembler::Content;
+use crate::ending::Cause;
+use crate::fault::ProtocolFault;
+use crate::stalled_bodies::IDLE_CHECKS_MAX;
+
+/// A connection may keep four of the largest messages, and never less than this.
+const BYTES_MIN: u64 = 64 << 20;
+/// Property blocks that it may keep before a further message begins. They cannot go to disk.
+const PROPERTY_BYTES_MAX: u64 = 1 << 20;
+
+/// Counts the partial messages of one connection, and moves their bodies to disk when the node
+/// says so.
+pub(crate) struct PartialMessages {
+    bodies: IncomingBodies,
+    message_size_max: u64,
+    messages: BTreeMap<u16, Partial>,
+    /// The sums over all messages.
+    property_bytes: u64,
+    body_bytes: u64,
+}
+
+/// What one message has in memory.
+struct Partial {
+    property_bytes: u64,
+    body_bytes: u64,
+    idle_checks: u8,
+}
+
+impl PartialMessages {
+    pub(crate) fn new(bodies: IncomingBodies, message_size_max: u64) -> Self {
+        Self {
+            bodies,
+            message_size_max,
+            messages: BTreeMap::new(),
+            property_bytes: 0,
+            body_bytes: 0,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// The channel's message has begun or grown. May take the body so far out of `content`.
+    pub(crate) fn advance(&mut self, channel: u16, content: &mut Content) -> Result<(), Cause> {
+        if !self.messages.contains_key(&channel) {
+            if self.property_bytes > PROPERTY_BYTES_MAX {
+                let max = PROPERTY_BYTES_MAX;
+                return Err(ProtocolFault::AssemblyHeadersFull { max }.into());
+            }
+            self.bodies.announced(content.body_size);
+        }
+        self.count(channel, Some(content));
+        if !content.body.is_empty() && self.bodies.must_spill(channel) {
+            let part = std::mem::take(&mut content.body);
+            self.bodies.spill(channel, content.body_size, &part)?;
+            self.count(channel, Some(content));
+        }
+        let max = BYTES_MIN.max(4 * self.message_size_max);
+        match self.body_bytes + self.bodies.spilled_bytes() > max {
+            true => Err(ProtocolFault::AssemblyFull { max }.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// The last part of the channel's message has arrived; `content` gets the whole body.
+    pub(crate) fn complete(&mut self, channel: u16, content: &mut Content) -> Result<(), Refusal> {
+        self.count(channel, None);
+        self.bodies.complete(channel, &mut content.body)
+    }
+
+    /// The channel has ended.
+    pub(crate) fn forget(&mut self, channel: u16) {
+        self.count(channel, None);
+        self.bodies.discard(channel);
+    }
+
+    /// Counts one check; returns a channel whose message has not advanced for too many of them.
+    pub(crate) fn find_stalled(&mut self, is_excused: bool) -> Option<u16> {
+        self.messages.iter_mut().find_map(|(channel, message)| {
+            message.idle_checks = if is_excused {
+                0
+            } else {
+                message.idle_checks + 1
+            };
+            (message.idle_checks > IDLE_CHECKS_MAX).then_some(*channel)
+        })
+    }
+
+    fn count(&mut self, channel: u16, content: Option<&Content>) {
+        let before = match content {
+            None => self.messages.remove(&channel),
+            Some(content) => {
+                let message = Partial {
+                    property_bytes: content.properties.len() as u64,
+                    body_bytes: content.body.len() as u64,
+                    idle_checks: 0,
+                };
+                self.property_bytes += message.property_bytes;
+                self.body_bytes += message.body_bytes;
+                self.messages.insert(channel, message)
+            }
+        };
+        if let Some(before) = before {
+            self.property_bytes -= before.property_bytes;
+            self.body_bytes -= before.body_bytes;
+        }
+        self.bodies
+            .set_memory_bytes(self.property_bytes + self.body_bytes);
+    }
+}

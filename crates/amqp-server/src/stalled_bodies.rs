@@ -1,0 +1,48 @@
+//! Finds messages whose publisher has stopped sending them half way.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::{Sleep, sleep};
+
+/// How often the partial messages of a connection are checked.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// A message that has made no progress in this many checks is given up.
+pub(crate) const IDLE_CHECKS_MAX: u8 = 3;
+/// How long that takes at least.
+pub(crate) const STALL_TIME: Duration = CHECK_EVERY.saturating_mul(IDLE_CHECKS_MAX as u32);
+
+/// A timer that runs only while a connection has a partial message.
+#[derive(Default)]
+pub(crate) struct StallTimer {
+    next_check: Option<Pin<Box<Sleep>>>,
+    /// Whether a read has ended within a frame since the last check. On a slow link one frame can
+    /// take longer than a check.
+    is_within_frame: bool,
+}
+
+impl StallTimer {
+    /// Notes the state of the connection after a read.
+    pub(crate) fn read(&mut self, has_partial_message: bool, has_partial_frame: bool) {
+        self.is_within_frame |= has_partial_frame;
+        self.restart(has_partial_message);
+    }
+
+    /// Starts the timer if it is needed and does not run.
+    pub(crate) fn restart(&mut self, has_partial_message: bool) {
+        if has_partial_message && self.next_check.is_none() {
+            self.next_check = Some(Box::pin(sleep(CHECK_EVERY)));
+        }
+    }
+
+    /// Waits for the next check; returns whether a frame was arriving meanwhile.
+    pub(crate) async fn due(&mut self) -> bool {
+        match &mut self.next_check {
+            Some(next_check) => next_check.await,
+            None => pending().await,
+        }
+        self.next_check = None;
+        std::mem::take(&mut self.is_within_frame)
+    }
+}
