@@ -9,6 +9,7 @@ mod coming_back;
 mod conversion;
 mod deleted_vhost;
 mod dev_cluster;
+mod fairness;
 mod faltering;
 mod faults;
 mod handing_over;

@@ -3,6 +3,7 @@
 
 mod bounded;
 mod crash;
+mod hostile_memory;
 mod wire;
 
 use integration_tests::{Channel, QueueSpec};

@@ -16,8 +16,8 @@ use broker_core::permission::Operation;
 use broker_core::{UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
+use crate::connections::{Activity, Peer};
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
-use crate::server::Peer;
 use crate::state::Api;
 
 /// A user that may use the HTTP API.
@@ -51,6 +51,17 @@ impl Caller {
     /// The broker user that the request runs as, who is granted access to the vhosts that it creates.
     pub(crate) fn broker_user(&self) -> Option<&UserName> {
         (!self.is_anonymous).then_some(&self.user)
+    }
+
+    /// Takes the user's current tags, for a request that outlasts its login. Returns whether the
+    /// user still exists and may use the API.
+    pub(crate) fn refresh(&mut self, metadata: &Metadata) -> bool {
+        if self.is_operator {
+            return true;
+        }
+        let user = metadata.user(&self.user);
+        self.tags = user.map(|user| user.tags.clone()).unwrap_or_default();
+        self.may_manage()
     }
 
     fn has_any(&self, tags: &[&str]) -> bool {
@@ -144,6 +155,9 @@ impl FromRequestParts<Api> for Caller {
         // rabbitmq: who has no tag hears this wherever it asks
         if !caller.may_manage() {
             return Err(ApiError::NotAuthorised("Not management user"));
+        }
+        if let Some(activity) = parts.extensions.get::<Activity>() {
+            activity.authenticated();
         }
         Ok(caller)
     }

@@ -2,10 +2,18 @@
 
 use crate::error::{ApiError, Result};
 
+/// Each piece of work can build a large response, so only a few run at a time.
+static RUNNING: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(8);
+
 /// Runs the work on a thread of its own kind and waits for it.
 pub(crate) async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
+    let permit = RUNNING.acquire().await;
+    let work = move || {
+        let _permit = permit;
+        work()
+    };
     // Boxed, so that tokio's side is compiled for each answer and not for each piece of work.
     let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
     match tokio::task::spawn_blocking(work).await {

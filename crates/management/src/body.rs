@@ -1,8 +1,7 @@
 //! Request bodies: JSON objects whose fields are read one by one, with RabbitMQ's errors.
 
-use axum::body::Bytes;
-use axum::extract::{FromRequest, Request};
-use axum::http::StatusCode;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker_core::storable;
@@ -11,13 +10,15 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
+use crate::request_body::{RequestBody, USUAL_BYTES_MAX};
+use crate::state::Api;
 
 /// The octets that a text in base64 stands for.
 // rabbitmq: white space in it means nothing
 pub(crate) fn decoded(text: &str) -> Result<Vec<u8>> {
-    let dense: String = text.split_ascii_whitespace().collect();
     BASE64_STANDARD
-        .decode(dense)
+        .decode(text)
+        .or_else(|_| BASE64_STANDARD.decode(text.split_ascii_whitespace().collect::<String>()))
         .map_err(|_| ApiError::bad_request(json!(["not_base64", text])))
 }
 
@@ -25,21 +26,13 @@ pub(crate) fn decoded(text: &str) -> Result<Vec<u8>> {
 #[derive(Debug, Default)]
 pub(crate) struct Body(pub(crate) Map<String, Value>);
 
-impl<S: Send + Sync> FromRequest<S> for Body {
+/// Reads the body, so it must be a handler's last argument, behind the caller.
+impl FromRequestParts<Api> for Body {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self> {
-        let bytes =
-            Bytes::from_request(request, state)
-                .await
-                .map_err(|rejection| match rejection.status() {
-                    // rabbitmq: rabbit_mgmt_util:accept_body
-                    StatusCode::PAYLOAD_TOO_LARGE => {
-                        ApiError::bad_request("Exceeded HTTP request body size limit")
-                    }
-                    _ => ApiError::bad_request(rejection.body_text()),
-                })?;
-        Self::parse(&bytes)
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
+        let body = RequestBody::from_request_parts(parts, api).await?;
+        Self::parse(&body.read(USUAL_BYTES_MAX).await?)
     }
 }
 

@@ -21,6 +21,8 @@ pub(crate) enum ApiError {
     NotAuthorised(&'static str),
     /// 401: the same, in AMQP's words.
     Forbidden(String),
+    /// 403: a browser sent it for a page of another origin.
+    CrossSite,
     /// 404: the thing that the path names is missing.
     ObjectNotFound,
     /// 404: something that the request names is missing, or not for this user.
@@ -115,6 +117,13 @@ impl IntoResponse for ApiError {
             Self::Forbidden(reason) => {
                 answer(StatusCode::UNAUTHORIZED, "not_authorised", json!(reason))
             }
+            Self::CrossSite => answer(
+                StatusCode::FORBIDDEN,
+                "forbidden",
+                json!(
+                    "a page of another origin may not change anything; add its origin to the allowed CORS origins"
+                ),
+            ),
             Self::ObjectNotFound => answer(
                 StatusCode::NOT_FOUND,
                 "Object Not Found",

@@ -260,7 +260,12 @@ impl InternalClient {
     /// Waits until nothing is under way.
     async fn confirmed(&self) -> Result<()> {
         let all = tokio::time::timeout(CONFIRM_TIMEOUT, self.verdicts.confirmed()).await;
-        all.map_err(|_| ApiError::Broken("timed out waiting for a publisher confirm".into()))
+        all.map_err(|_| {
+            ApiError::Unavailable(
+                "timed out waiting for a publisher confirm; check whether the target queue is full"
+                    .into(),
+            )
+        })
     }
 
     /// Ends the session; what was got and not settled goes back.

@@ -27,6 +27,26 @@ pub(crate) fn parse(bytes: &[u8], not_json: &str) -> Result<Value> {
     }
 }
 
+/// Estimates the memory of a parsed document beyond its strings, without parsing it.
+pub(crate) fn structure_bytes(json: &[u8]) -> usize {
+    /// The first node of a map that is not empty.
+    const OBJECT_BYTES: usize = 640;
+    /// A value, in a list or map that may be half empty, with its allocation.
+    const VALUE_BYTES: usize = 96;
+    let (mut bytes, mut is_in_string, mut is_escaped) = (0, false, false);
+    for byte in json {
+        match (is_in_string, byte) {
+            (true, _) if is_escaped => is_escaped = false,
+            (true, b'\\') => is_escaped = true,
+            (_, b'"') => is_in_string = !is_in_string,
+            (false, b'{') => bytes += OBJECT_BYTES,
+            (false, b'[' | b',') => bytes += VALUE_BYTES,
+            _ => {}
+        }
+    }
+    bytes
+}
+
 /// Reads a value with at most this many levels of objects and arrays.
 #[derive(Clone, Copy)]
 struct Limited {

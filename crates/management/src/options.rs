@@ -37,6 +37,30 @@ pub struct ManagementOptions {
     pub metrics_per_object: bool,
     /// The way to whoever reads the operator's files.
     pub reload: Option<ReloadDoor>,
+    /// Other origins whose pages may use the API.
+    pub cors: CorsOptions,
+    /// Whether metrics need a user with the tag `monitoring`. Health probes never need one.
+    pub metrics_need_login: bool,
+    /// Problems with the configuration, for `sluicectl doctor`.
+    pub configuration_findings: Vec<ConfigurationFinding>,
+}
+
+/// Cross-origin resource sharing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CorsOptions {
+    /// Origins such as `https://example.org`; `*` allows every origin.
+    pub allow_origins: Vec<String>,
+    /// How long a browser may cache the answer to a preflight request.
+    pub max_age_s: Option<u64>,
+}
+
+/// A setting that the node does not apply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigurationFinding {
+    /// Whether the node is less protected than the configuration asks.
+    pub is_error: bool,
+    /// The setting, the consequence and the next step.
+    pub text: String,
 }
 
 /// The RabbitMQ release whose API this is.
@@ -63,6 +87,9 @@ impl ManagementOptions {
             path_prefix: String::new(),
             metrics_per_object: false,
             reload: None,
+            cors: CorsOptions::default(),
+            metrics_need_login: false,
+            configuration_findings: Vec::new(),
         }
     }
 }

@@ -20,10 +20,12 @@ mod totals;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
+use axum::middleware::from_extractor_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use fancy_regex::Regex;
 
+use crate::access::Monitor;
 use crate::apart::apart;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -32,13 +34,17 @@ use crate::state::Api;
 use exposition::Exposition;
 use objects::{Grouping, Scope};
 
-/// The metrics listener: no login, since a scraper has none.
+/// The metrics listener: no login unless the configuration asks for one.
 pub(crate) fn paths(state: Api) -> Router {
-    Router::new()
+    let mut metrics = Router::new()
         .route("/metrics", scraped(get(asked)))
         .route("/metrics/per-object", scraped(get(per_object)))
         .route("/metrics/detailed", scraped(get(detailed)))
-        .route("/metrics/memory-breakdown", scraped(get(memory_breakdown)))
+        .route("/metrics/memory-breakdown", scraped(get(memory_breakdown)));
+    if state.options().metrics_need_login {
+        metrics = metrics.route_layer(from_extractor_with_state::<Monitor, _>(state.clone()));
+    }
+    metrics
         .route("/healthz/live", get(live).into_router())
         .route("/healthz/ready", get(ready).into_router())
         .fallback(async || ApiError::ObjectNotFound)

@@ -30,10 +30,8 @@ mod users;
 mod vhosts;
 
 use axum::Router;
-use axum::body::{HttpBody, to_bytes};
-use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::{self, Next};
+use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, options};
 use broker_core::metadata::Outcome;
@@ -41,10 +39,6 @@ use broker_core::metadata::Outcome;
 use crate::error::ApiError;
 use crate::methods::Methods;
 use crate::state::Api;
-
-/// Largest body of a request, in bytes: a message of 16 MiB as base64, or definitions of some ten
-/// thousand queues.
-const BODY_BYTES_MAX: usize = 24 << 20;
 
 const GET: &str = "HEAD, GET, OPTIONS";
 const GET_PUT: &str = "HEAD, GET, PUT, OPTIONS";
@@ -105,8 +99,14 @@ pub(crate) fn api(state: Api) -> Router {
     };
     served
         .fallback(nothing_here)
-        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(middleware::from_fn(whole))
+        .layer(middleware::from_fn_with_state(
+            state.clone(),
+            crate::cross_origin::guard,
+        ))
+        .layer(middleware::from_fn_with_state(
+            state.clone(),
+            crate::request_body::budgeted,
+        ))
         .layer(middleware::map_response(never_cached))
         .with_state(state)
 }
@@ -168,23 +168,6 @@ async fn nothing_here() -> Response {
         .headers_mut()
         .insert(header::ALLOW, HeaderValue::from_static(GET));
     response
-}
-
-/// Bodies up to this size are read whether anybody looks at them or not.
-const UNREAD_BODY_BYTES_MAX: u64 = 64 << 10;
-
-/// Reads a small body before the request is judged. A connection cannot go on behind one that was not read, and clients
-/// that show their credentials only when they are asked for them send it twice.
-async fn whole(request: Request, next: Next) -> Response {
-    let (parts, body) = request.into_parts();
-    let is_small = |bytes| bytes <= UNREAD_BODY_BYTES_MAX;
-    if !body.size_hint().upper().is_some_and(is_small) {
-        return next.run(Request::from_parts(parts, body)).await;
-    }
-    match to_bytes(body, UNREAD_BODY_BYTES_MAX as usize).await {
-        Ok(octets) => next.run(Request::from_parts(parts, octets.into())).await,
-        Err(error) => ApiError::bad_request(error.to_string()).into_response(),
-    }
 }
 
 async fn never_cached(mut response: Response) -> Response {

@@ -2,21 +2,15 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use auth::Authenticator;
-use axum::ServiceExt;
-use axum::extract::Request;
-use axum::middleware;
 use broker::{Broker, Startup};
 use tls::TlsAcceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tower::Layer;
 
-use crate::bounded_listener::BoundedListener;
+use crate::connections;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::paths;
 use crate::prometheus;
 use crate::routes;
 use crate::starting;
@@ -101,10 +95,6 @@ pub struct HttpServer {
 /// Connections of probes while a node starts.
 const PROBES_MAX: usize = 16;
 
-/// How long a stopping listener waits for requests in progress. Without a limit, one client that
-/// never finishes its request would delay the leadership transfer and the final sync.
-const STOP_GRACE: Duration = Duration::from_secs(1);
-
 impl HttpServer {
     /// Listens where metrics will be served, for probes that come before there is a broker. Must be called
     /// within a tokio runtime.
@@ -166,36 +156,16 @@ impl HttpServer {
     /// # Errors
     /// The listener broke.
     pub async fn serve(self, shutdown: CancellationToken) -> io::Result<()> {
-        let listener = BoundedListener::new(self.listener, self.tls, self.connections_max);
-        // Answers that last for ever end with the listener.
+        // Responses that last for ever end with the listener.
         let router = self.router.layer(axum::Extension(shutdown.clone()));
-        let service = middleware::map_request(paths::normalise).layer(router);
-        let make_service =
-            ServiceExt::<Request>::into_make_service_with_connect_info::<Peer>(service);
-        let serving = axum::serve(listener, make_service)
-            .with_graceful_shutdown(shutdown.clone().cancelled_owned());
-        let grace_ended = async {
-            shutdown.cancelled().await;
-            tokio::time::sleep(STOP_GRACE).await;
-        };
-        tokio::select! {
-            served = serving => served,
-            () = grace_ended => {
-                tracing::info!("stopping without waiting for unfinished HTTP requests");
-                Ok(())
-            }
-        }
-    }
-}
-
-/// The client's address.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Peer(pub(crate) SocketAddr);
-
-impl axum::extract::connect_info::Connected<axum::serve::IncomingStream<'_, BoundedListener>>
-    for Peer
-{
-    fn connect_info(stream: axum::serve::IncomingStream<'_, BoundedListener>) -> Self {
-        Peer(*stream.remote_addr())
+        connections::serve(
+            self.listener,
+            self.tls,
+            router,
+            self.connections_max,
+            shutdown,
+        )
+        .await;
+        Ok(())
     }
 }

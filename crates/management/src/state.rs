@@ -11,14 +11,18 @@ use broker_core::metadata::{MetadataChange, Outcome};
 use parking_lot::Mutex;
 
 use tls::TlsAcceptor;
+use tokio::sync::Semaphore;
 
 use crate::error::Result;
+use crate::memory_budget::MemoryBudget;
 use crate::neighbours::Teller;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
 use crate::reload::ReloadDoor;
 use crate::statistics::{self, Statistics};
 use crate::time::now_ms;
+
+const CONCURRENT_GETS_MAX: usize = 4;
 
 /// The state of the HTTP side. Cheap to clone.
 #[derive(Clone)]
@@ -37,6 +41,9 @@ struct Inner {
     statistics: Mutex<Statistics>,
     sampling: Once,
     operator_access: OperatorAccess,
+    memory: MemoryBudget,
+    event_streams: Arc<Semaphore>,
+    gets: Semaphore,
 }
 
 /// The state without keeping it alive.
@@ -55,6 +62,9 @@ impl Api {
         options: ManagementOptions,
     ) -> Self {
         let api = Self(Arc::new(Inner {
+            memory: MemoryBudget::new(broker.alarms().memory_limit),
+            event_streams: Arc::new(Semaphore::new(options.connections_max.div_ceil(2))),
+            gets: Semaphore::new(CONCURRENT_GETS_MAX),
             broker,
             authenticator,
             operator_access: OperatorAccess::new(&options.data_dir),
@@ -86,6 +96,20 @@ impl Api {
 
     pub(crate) fn operator_access(&self) -> &OperatorAccess {
         &self.0.operator_access
+    }
+
+    pub(crate) fn memory(&self) -> &MemoryBudget {
+        &self.0.memory
+    }
+
+    /// Event streams never end by themselves, so they may take only half of the connections.
+    pub(crate) fn event_streams(&self) -> &Arc<Semaphore> {
+        &self.0.event_streams
+    }
+
+    /// A get learns the size of a message only by reading it, so few may run at a time.
+    pub(crate) fn gets(&self) -> &Semaphore {
+        &self.0.gets
     }
 
     pub(crate) fn options(&self) -> &ManagementOptions {

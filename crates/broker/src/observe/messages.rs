@@ -117,10 +117,41 @@ impl Broker {
         offset: usize,
         count: usize,
     ) -> Vec<QueuedMessage> {
+        let listed = self
+            .list_messages(queue, which, first, offset, count)
+            .into_iter();
+        listed
+            .map(|message| self.load_message(queue, message))
+            .collect()
+    }
+
+    /// Reads the content of a message that [`Broker::list_messages`] returned.
+    pub fn load_message(&self, queue: QueueId, message: QueuedMessage) -> QueuedMessage {
+        let queue = self.node().queue(queue);
+        let loaded = queue.and_then(|queue| {
+            // It may have left the queue, or have moved on disk, since it was listed.
+            let content = queue.with_state(|state| {
+                let entry = state.machine.entry(EntryId(message.entry))?;
+                Some(entry.content.into_owned())
+            });
+            self.node().load(queue.store(), &content?)
+        });
+        QueuedMessage { loaded, ..message }
+    }
+
+    /// As [`Broker::messages_from`], but without reading any content.
+    pub fn list_messages(
+        &self,
+        queue: QueueId,
+        which: Which,
+        first: u64,
+        offset: usize,
+        count: usize,
+    ) -> Vec<QueuedMessage> {
         let Some(queue) = self.node().queue(queue) else {
             return Vec::new();
         };
-        let mut found: Vec<(QueuedMessage, Content)> = Vec::new();
+        let mut found: Vec<QueuedMessage> = Vec::new();
         let mut to_skip = offset;
         let mut from = EntryId(first);
         loop {
@@ -140,7 +171,7 @@ impl Broker {
                     if found.len() == count {
                         return None;
                     }
-                    found.push((message(state, &entry), entry.content.into_owned()));
+                    found.push(message(state, &entry));
                 }
                 last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))
             });
@@ -149,12 +180,7 @@ impl Broker {
                 _ => break,
             }
         }
-        let store = queue.store();
-        let loaded = found.into_iter().map(|(message, content)| {
-            let loaded = self.node().load(store, &content);
-            QueuedMessage { loaded, ..message }
-        });
-        loaded.collect()
+        found
     }
 }
 

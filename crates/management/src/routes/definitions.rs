@@ -3,7 +3,6 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use auth::HashedPassword;
-use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -19,6 +18,7 @@ use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::paths::encoded_segment;
+use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::segments::Path;
 use crate::state::Api;
 
@@ -101,9 +101,9 @@ async fn export_vhost(
 async fn import(
     Administrator(caller): Administrator,
     State(api): State<Api>,
-    body: Bytes,
+    body: RequestBody,
 ) -> Result<Response> {
-    let definitions = parse(&body)?;
+    let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
     let changes = {
         let metadata = api.broker().metadata();
         let changes = definitions.changes(&metadata)?;
@@ -145,11 +145,11 @@ async fn import_vhost(
     _: Administrator,
     Path(vhost): Path<String>,
     State(api): State<Api>,
-    body: Bytes,
+    body: RequestBody,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
-    let definitions = parse(&body)?;
+    let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
     let changes = definitions.changes_in(&api.broker().metadata(), &vhost)?;
     apply(&api, changes).await
 }
@@ -180,7 +180,8 @@ fn parse(body: &[u8]) -> Result<Definitions> {
 /// The content of the first part of a multipart body.
 // rfc 2046, section 5.1.1
 fn first_part(body: &[u8]) -> Option<&[u8]> {
-    let line_end = find(body, b"\r\n")?;
+    // A boundary has at most 70 characters; a longer one would make the search below quadratic.
+    let line_end = find(&body[..body.len().min(256)], b"\r\n")?;
     let boundary = &body[..line_end];
     if !boundary.starts_with(b"--") {
         return None;

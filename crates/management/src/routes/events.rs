@@ -2,6 +2,7 @@
 // whatwg html: server-sent events
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Extension, State};
@@ -9,10 +10,12 @@ use axum::response::sse::{Event as Message, KeepAlive, Sse};
 use broker::observe::{Event, EventListener, Heard};
 use futures::Stream;
 use management_api::EventShape;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::{GET, Paths, resource};
 use crate::access::Caller;
+use crate::error::ApiError;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::plural::counted;
@@ -26,6 +29,9 @@ pub(super) fn paths() -> Paths {
 /// A sign of life, so that nobody on the way takes the connection for dead.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
 
+/// How often a quiet stream checks that its user still exists.
+const USER_CHECK_EVERY: Duration = Duration::from_secs(1);
+
 /// Who listens, and to what.
 struct Listening {
     api: Api,
@@ -33,6 +39,7 @@ struct Listening {
     prefix: String,
     listener: EventListener,
     shutdown: CancellationToken,
+    _place: OwnedSemaphorePermit,
 }
 
 async fn events(
@@ -40,8 +47,14 @@ async fn events(
     query: ListQuery,
     State(api): State<Api>,
     Extension(shutdown): Extension<CancellationToken>,
-) -> Sse<impl Stream<Item = Result<Message, Infallible>>> {
+) -> Result<Sse<impl Stream<Item = Result<Message, Infallible>>>, ApiError> {
+    let Ok(place) = Arc::clone(api.event_streams()).try_acquire_owned() else {
+        let limit = api.options().connections_max.div_ceil(2);
+        let why = format!("the limit of {limit} event streams is reached; close one first");
+        return Err(ApiError::Unavailable(why));
+    };
     let listening = Listening {
+        _place: place,
         listener: api.broker().listen(),
         api,
         caller,
@@ -52,7 +65,7 @@ async fn events(
         let event = listening.next().await?;
         Some((Ok(message(&event)), listening))
     });
-    Sse::new(stream).keep_alive(KeepAlive::new().interval(SIGN_OF_LIFE))
+    Ok(Sse::new(stream).keep_alive(KeepAlive::new().interval(SIGN_OF_LIFE)))
 }
 
 impl Listening {
@@ -60,9 +73,14 @@ impl Listening {
     async fn next(&mut self) -> Option<EventShape> {
         loop {
             let heard = tokio::select! {
-                heard = self.listener.next() => heard?,
+                heard = self.listener.next() => Some(heard?),
+                () = tokio::time::sleep(USER_CHECK_EVERY) => None,
                 () = self.shutdown.cancelled() => return None,
             };
+            if !self.caller.refresh(&self.api.broker().metadata()) {
+                return None;
+            }
+            let Some(heard) = heard else { continue };
             match heard {
                 Heard::Event(event) if self.is_for_caller(&event) => return Some(shape(event)),
                 Heard::Event(_) => {}

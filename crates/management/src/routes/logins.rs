@@ -3,7 +3,6 @@
 
 use auth::{HashedPassword, HashingAlgorithm};
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::{ConnectInfo, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use base64::Engine;
@@ -14,10 +13,11 @@ use serde_json::{Value, json};
 
 use super::{DELETE, GET, GET_DELETE, POST_DELETE, Paths, resource};
 use crate::access::{Administrator, Monitor, check_login};
+use crate::connections::Peer;
 use crate::error::{ApiError, Result};
 use crate::methods::{delete as on_delete, get, post};
+use crate::request_body::{LOGIN_BYTES_MAX, RequestBody};
 use crate::segments::Path;
-use crate::server::Peer;
 use crate::show;
 use crate::state::Api;
 
@@ -129,9 +129,9 @@ async fn hash_password(_: Administrator, Path(password): Path<String>) -> Json<V
 async fn login(
     State(api): State<Api>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
-    body: Bytes,
+    body: RequestBody,
 ) -> Result<Json<Value>> {
-    let LoginForm { username, password } = parsed(&body)?;
+    let LoginForm { username, password } = parsed(&body.read(LOGIN_BYTES_MAX).await?)?;
     let caller = check_login(
         &api,
         &username,

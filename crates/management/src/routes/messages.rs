@@ -11,6 +11,7 @@ use axum::extract::State;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker::MessageView;
+use broker_core::permission::Operation;
 use broker_core::{QueueName, Refusal, VhostName};
 use management_api::{GotMessage, Health, MessageContent, Routed};
 use serde_json::{Value, json};
@@ -20,8 +21,10 @@ use crate::access::Caller;
 use crate::body::{Body, decoded};
 use crate::error::{ApiError, Result};
 use crate::internal_client::{InternalClient, refused_get};
+use crate::memory_budget::Reservation;
 use crate::methods::{get, post};
 use crate::paths::exchange_name;
+use crate::request_body::{LARGE_BYTES_MAX, RequestBody, USUAL_BYTES_MAX};
 use crate::segments::Path;
 use crate::state::Api;
 
@@ -43,7 +46,7 @@ async fn publish(
     caller: Caller,
     Path((vhost, exchange)): Path<(String, String)>,
     State(api): State<Api>,
-    body: Body,
+    body: RequestBody,
 ) -> Result<Json<Routed>> {
     let vhost = enter(&api, &caller, &vhost)?;
     let exchange = exchange_name(&exchange);
@@ -56,10 +59,24 @@ async fn publish(
     {
         return Err(ApiError::NotFound("exchange_not_found".into()));
     }
+    // Without write permission, the refusal below needs no large body.
+    let may_publish = caller
+        .permit(
+            &api.broker().metadata(),
+            &vhost,
+            &Operation::Publish { exchange },
+        )
+        .is_ok();
+    let bytes_max = if may_publish {
+        LARGE_BYTES_MAX
+    } else {
+        USUAL_BYTES_MAX
+    };
+    let mut body = Body::parse(&body.read(bytes_max).await?)?;
     body.require(&["routing_key", "properties", "payload", "payload_encoding"])?;
     let properties = properties::encode(body.get("properties"))?;
     let key = body.required_text("routing_key")?;
-    let payload = payload(&body)?;
+    let payload = take_payload(&mut body)?;
     let mut client = InternalClient::open(api.broker(), &caller, &vhost)?;
     let routed = client.publish(exchange, &key, &properties, &payload).await;
     client.close().await;
@@ -80,9 +97,9 @@ fn enter(api: &Api, caller: &Caller, vhost: &str) -> Result<VhostName> {
     Ok(vhost)
 }
 
-fn payload(body: &Body) -> Result<Vec<u8>> {
-    let payload = match body.get("payload") {
-        Some(Value::String(payload)) => payload.clone(),
+fn take_payload(body: &mut Body) -> Result<Vec<u8>> {
+    let payload = match body.0.remove("payload") {
+        Some(Value::String(payload)) => payload,
         _ => return Err(ApiError::bad_request("payload_not_string")),
     };
     match body.text("payload_encoding")? {
@@ -122,8 +139,14 @@ impl AckMode {
 
 /// Most messages that one request gets: each is answered whole.
 const GET_COUNT_MAX: u64 = 10_000;
-/// Bytes of bodies after which a request gets no more messages.
-const GET_BYTES_MAX: usize = 64 << 20;
+/// A message in a response exists as its content, as a JSON value and as text.
+const RESPONSE_COPIES: usize = 3;
+
+/// Estimates the size of a message in a response. Properties grow when they are parsed.
+fn shown_bytes(view: &MessageView<'_>, truncate: usize) -> usize {
+    const PROPERTY_GROWTH: usize = 8;
+    view.body.len().min(truncate) + PROPERTY_GROWTH * view.properties.len()
+}
 
 /// What a get asks for.
 struct Wanted {
@@ -187,7 +210,8 @@ async fn get_messages(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
-    body: Body,
+    memory: Reservation,
+    body: RequestBody,
 ) -> Result<Json<Vec<GotMessage>>> {
     let vhost = enter(&api, &caller, &vhost)?;
     if api
@@ -199,9 +223,18 @@ async fn get_messages(
     {
         return Err(ApiError::NotFound("queue_not_found".into()));
     }
-    let wanted = Wanted::of(&body)?;
+    let wanted = Wanted::of(&Body::parse(&body.read(USUAL_BYTES_MAX).await?)?)?;
+    let _turn = api.gets().acquire().await;
     let mut client = InternalClient::open(api.broker(), &caller, &vhost)?;
-    let messages = take(&mut client, &QueueName::new(queue), &wanted).await;
+    let bytes_max = api.memory().message_bytes_max();
+    let messages = take(
+        &mut client,
+        &QueueName::new(queue),
+        &wanted,
+        &memory,
+        bytes_max,
+    )
+    .await;
     client.close().await;
     Ok(Json(messages?))
 }
@@ -211,6 +244,8 @@ async fn take(
     client: &mut InternalClient,
     queue: &QueueName,
     wanted: &Wanted,
+    memory: &Reservation,
+    bytes_max: usize,
 ) -> Result<Vec<GotMessage>> {
     let mut messages = Vec::new();
     let mut tags = Vec::new();
@@ -226,10 +261,12 @@ async fn take(
         if wanted.mode != AckMode::Ack {
             tags.push(got.delivery_tag);
         }
-        let shown = got.with_view(|view| {
-            bytes += view.body.len();
-            content(&view, wanted.truncate, wanted.as_base64)
-        });
+        bytes += got
+            .with_view(|view| shown_bytes(&view, wanted.truncate))
+            .unwrap_or(0);
+        // The message may be acknowledged already, so it is returned even without a reservation.
+        let has_memory = memory.resize(RESPONSE_COPIES * bytes).await.is_ok();
+        let shown = got.with_view(|view| content(&view, wanted.truncate, wanted.as_base64));
         let content =
             shown.ok_or_else(|| ApiError::Broken("a stored message is corrupt".into()))?;
         messages.push(GotMessage {
@@ -237,7 +274,7 @@ async fn take(
             message_count: got.message_count,
             content,
         });
-        if bytes >= GET_BYTES_MAX {
+        if bytes >= bytes_max || !has_memory {
             break;
         }
     }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use std::os::unix::fs::PermissionsExt;
+
 use axum::Json;
-use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -25,6 +26,7 @@ use crate::list::ListQuery;
 use crate::methods::{get, post, put};
 use crate::neighbours::{self, Question};
 use crate::process::Process;
+use crate::request_body::{RequestBody, USUAL_BYTES_MAX};
 use crate::segments::Path;
 use crate::show::{self, stats, stats::Histories};
 use crate::state::Api;
@@ -61,7 +63,17 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
 
 /// This node.
 pub(crate) fn shown(api: &Api, query: &ListQuery) -> Value {
-    show::json(&node(api, Histories::of(query)))
+    let mut shown = show::json(&node(api, Histories::of(query)));
+    let options = api.options();
+    if let Ok(dir) = std::fs::metadata(&options.data_dir) {
+        shown["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
+    }
+    let findings = options.configuration_findings.iter().map(|finding| {
+        let severity = if finding.is_error { "error" } else { "warning" };
+        json!({"severity": severity, "text": finding.text})
+    });
+    shown["configuration_findings"] = findings.collect();
+    shown
 }
 
 /// What is known of a node that does not answer.
@@ -358,9 +370,10 @@ async fn set_alarm_limits(
     Administrator(caller): Administrator,
     Path(name): Path<String>,
     State(api): State<Api>,
-    body: Bytes,
+    body: RequestBody,
 ) -> Result<StatusCode> {
     check_node(&api, &name)?;
+    let body = body.read(USUAL_BYTES_MAX).await?;
     let limits: AlarmLimits =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let memory = limit_of(limits.memory_bytes, limits.memory_share)?;

@@ -11,6 +11,7 @@ use crate::access::{Administrator, Monitor};
 use crate::apart::apart;
 use crate::error::{ApiError, Result};
 use crate::methods::{get, post};
+use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::show;
 use crate::state::Api;
 
@@ -47,11 +48,8 @@ struct Files {
 }
 
 /// What these policies would do in the place of those that files hold.
-async fn plan(
-    _: Administrator,
-    State(api): State<Api>,
-    body: axum::body::Bytes,
-) -> Result<Response> {
+async fn plan(_: Administrator, State(api): State<Api>, body: RequestBody) -> Result<Response> {
+    let body = body.read(LARGE_BYTES_MAX).await?;
     let files: Files =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))?;
     apart(move || {

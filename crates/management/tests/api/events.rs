@@ -79,3 +79,25 @@ async fn events_need_a_login() {
     let stage = Stage::set().await;
     stage.nobody().get("/api/events").await.expect_status(401);
 }
+
+#[tokio::test]
+async fn a_stream_ends_when_its_user_is_deleted() {
+    let stage = Stage::set().await;
+    let other = stage.add_user("other", "administrator").await;
+    let mut stream = TcpStream::connect(stage.api).await.expect("a connection");
+    let request = "GET /api/events HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
+                   authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\r\n";
+    stream
+        .write_all(request.as_bytes())
+        .await
+        .expect("a sent request");
+    let mut lines = BufReader::new(stream).lines();
+    let status = lines.next_line().await.expect("a line");
+    assert_eq!(status.as_deref(), Some("HTTP/1.1 200 OK"));
+    other.delete("/api/users/guest").await.expect_status(204);
+    let end = async { while lines.next_line().await.expect("a line").is_some() {} };
+    let patience = std::time::Duration::from_secs(30);
+    tokio::time::timeout(patience, end)
+        .await
+        .expect("the stream ends");
+}

@@ -5,6 +5,7 @@ mod clients;
 mod definitions;
 mod disk;
 mod events;
+mod hardening;
 mod insight;
 mod lists;
 mod messages;

@@ -56,6 +56,7 @@ impl Stage {
             Authenticator::new(AuthPolicy::default(), Arc::new(Directory(broker.clone())));
         let mut options = ManagementOptions::new(NODE);
         options.data_dir = dir.path().to_owned();
+        options.cors.allow_origins = vec!["https://allowed.example".into()];
         let management = Management::new(broker.clone(), authenticator, options);
         let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
         let api = management.bind_api(anywhere).expect("a port");

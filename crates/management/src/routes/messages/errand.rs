@@ -99,9 +99,10 @@ impl Errand {
                 "the queue currently has no leader; try again later".into(),
             ));
         }
+        let memory = api.memory().reservation();
         match self.work {
-            Work::Peek => peek::look(record, query, api, Which::All).await,
-            Work::Unacked => peek::look(record, query, api, Which::Unacked).await,
+            Work::Peek => peek::look(record, query, api, Which::All, memory).await,
+            Work::Unacked => peek::look(record, query, api, Which::Unacked, memory).await,
             Work::Move(request) => Ok(relocate::relocate(self.caller, record, api, *request)
                 .await?
                 .into_response()),

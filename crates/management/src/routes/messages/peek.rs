@@ -9,13 +9,14 @@ use broker_core::metadata::{QueueId, QueueRecord};
 use management_api::{MessageFilter, QueuedMessage};
 use serde_json::json;
 
-use super::content;
 use super::errand::{Errand, Work};
 use super::selection::{LastDeath, is_open, matches, of_query};
+use super::{RESPONSE_COPIES, content, shown_bytes};
 use crate::access::Caller;
 use crate::apart::apart;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
+use crate::memory_budget::Reservation;
 use crate::methods::get;
 use crate::routes::{GET, Paths, resource};
 use crate::segments::Path;
@@ -67,6 +68,7 @@ pub(super) async fn look(
     query: ListQuery,
     api: Api,
     which: Which,
+    memory: Reservation,
 ) -> Result<Response> {
     let number = |key, default| match query.get(key) {
         None => Ok(default),
@@ -80,56 +82,106 @@ pub(super) async fn look(
     let filter = of_query(&query)?;
     // Reads from disk, and passes over what lies before the offset.
     apart(move || {
-        let messages = match is_open(&filter) {
-            true => api.broker().messages(record.id, which, offset, count),
-            false => sifted(&api, record.id, which, &filter, offset, count),
+        let mut page = Page {
+            api: &api,
+            queue: record.id,
+            memory,
+            truncate,
+            count,
+            messages: Vec::new(),
+            bytes: 0,
         };
-        let shown = messages
-            .iter()
-            .map(|message| queued(message, truncate, api.node()));
-        Ok(query.answer_whole(shown.collect(), show::json))
+        match is_open(&filter) {
+            true => page.fill(which, offset)?,
+            false => page.fill_filtered(which, &filter, offset)?,
+        }
+        Ok(query.answer_whole(page.messages, show::json))
     })
     .await
 }
 
-/// The messages that a filter leaves: those behind the `offset`-th of them.
-fn sifted(
-    api: &Api,
+/// The messages of one response. They are read one at a time, and only their shown part is kept.
+struct Page<'a> {
+    api: &'a Api,
     queue: QueueId,
-    which: Which,
-    filter: &MessageFilter,
-    offset: usize,
+    memory: Reservation,
+    truncate: usize,
     count: usize,
-) -> Vec<broker::observe::QueuedMessage> {
-    let now_ms = now_ms();
-    let is_wanted = |message: &broker::observe::QueuedMessage| {
-        let seen = message.with_view(|view| {
-            let properties = amqp::Properties::trusted(view.properties);
-            let death = LastDeath::of(&properties);
-            matches(filter, &properties, death.as_ref(), now_ms)
-        });
-        seen.unwrap_or(false)
-    };
-    let mut found = Vec::new();
-    let (mut first, mut examined, mut passed) = (0, 0, 0);
-    while found.len() < count && examined < SIFTED_MAX {
-        let part = api
-            .broker()
-            .messages_from(queue, which, first, 0, PEEK_COUNT_MAX);
-        let Some(last) = part.last() else {
-            break;
-        };
-        first = last.entry + 1;
-        examined += part.len();
-        for message in part.into_iter().filter(is_wanted) {
-            if passed < offset {
-                passed += 1;
-            } else if found.len() < count {
-                found.push(message);
+    messages: Vec<QueuedMessage>,
+    bytes: usize,
+}
+
+impl Page<'_> {
+    fn fill(&mut self, which: Which, offset: usize) -> Result<()> {
+        let broker = self.api.broker();
+        for listed in broker.list_messages(self.queue, which, 0, offset, self.count) {
+            if self.is_full() {
+                break;
+            }
+            self.add(&self.load(listed)?);
+        }
+        Ok(())
+    }
+
+    /// Adds the messages that match the filter, after the first `offset` of them.
+    fn fill_filtered(
+        &mut self,
+        which: Which,
+        filter: &MessageFilter,
+        mut offset: usize,
+    ) -> Result<()> {
+        let (broker, now_ms) = (self.api.broker(), now_ms());
+        let mut first = 0;
+        for _ in 0..SIFTED_MAX / PEEK_COUNT_MAX {
+            let part = broker.list_messages(self.queue, which, first, 0, PEEK_COUNT_MAX);
+            let Some(last) = part.last() else { break };
+            first = last.entry + 1;
+            for listed in part {
+                if self.is_full() {
+                    return Ok(());
+                }
+                let message = self.load(listed)?;
+                let is_wanted = message.with_view(|view| {
+                    let properties = amqp::Properties::trusted(view.properties);
+                    matches(
+                        filter,
+                        &properties,
+                        LastDeath::of(&properties).as_ref(),
+                        now_ms,
+                    )
+                });
+                match (is_wanted, offset) {
+                    (Some(true), 0) => self.add(&message),
+                    (Some(true), _) => offset -= 1,
+                    _ => {}
+                }
             }
         }
+        Ok(())
     }
-    found
+
+    fn is_full(&self) -> bool {
+        self.messages.len() >= self.count || self.bytes >= self.api.memory().message_bytes_max()
+    }
+
+    fn load(
+        &self,
+        listed: broker::observe::QueuedMessage,
+    ) -> Result<broker::observe::QueuedMessage> {
+        let size = listed.bytes as usize;
+        let needed = RESPONSE_COPIES * (self.bytes + size.min(self.truncate)) + size;
+        if !self.memory.try_resize(needed) {
+            tokio::runtime::Handle::current().block_on(self.memory.resize(needed))?;
+        }
+        Ok(self.api.broker().load_message(self.queue, listed))
+    }
+
+    fn add(&mut self, message: &broker::observe::QueuedMessage) {
+        let bytes = message.with_view(|view| shown_bytes(&view, self.truncate));
+        self.bytes += bytes.unwrap_or(0);
+        self.messages
+            .push(queued(message, self.truncate, self.api.node()));
+    }
 }
 
 fn queued(message: &broker::observe::QueuedMessage, truncate: usize, node: &str) -> QueuedMessage {

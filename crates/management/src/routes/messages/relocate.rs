@@ -9,8 +9,10 @@ use axum::extract::State;
 use axum::response::Response;
 use broker::observe::{MessageState, QueuedMessage, Which};
 use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::permission::Operation;
 use broker_core::{QueueName, VhostName};
 use management_api::{MoveReport, MoveRequest, MoveSample, MoveTarget};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +44,10 @@ pub(super) fn paths() -> Paths {
 
 /// Messages looked at in one request.
 const EXAMINED_MAX: usize = 1_000;
+/// Bytes of messages that are read and moved together.
+const BATCH_BYTES: usize = 4 << 20;
+/// A message exists as it was read, as a copy, and on its way to its target.
+const BATCH_COPIES: usize = 3;
 /// Messages of a dry run that are shown.
 const SAMPLES_MAX: usize = 20;
 /// Longest time that a rate may stretch one request to.
@@ -103,7 +109,7 @@ pub(super) async fn relocate(
     request: MoveRequest,
 ) -> Result<Json<MoveReport>> {
     let vhost = record.vhost.clone();
-    check_target(&api, &vhost, request.to.as_ref())?;
+    check_target(&api, &caller, &vhost, request.to.as_ref())?;
     let part = Part {
         api,
         vhost,
@@ -120,12 +126,19 @@ pub(super) async fn relocate(
     }
 }
 
-fn check_target(api: &Api, vhost: &VhostName, to: Option<&MoveTarget>) -> Result<()> {
+fn check_target(
+    api: &Api,
+    caller: &Caller,
+    vhost: &VhostName,
+    to: Option<&MoveTarget>,
+) -> Result<()> {
     let metadata = api.broker().metadata();
-    let vhost = metadata.vhost(vhost)?;
     let Some(to) = to else {
         return Ok(());
     };
+    let exchange = to.exchange.as_deref().unwrap_or_default();
+    caller.permit(&metadata, vhost, &Operation::Publish { exchange })?;
+    let vhost = metadata.vhost(vhost)?;
     match (&to.queue, &to.exchange) {
         (Some(queue), _) if vhost.queue(queue).is_none() => {
             Err(ApiError::NotFound("queue_not_found".into()))
@@ -153,53 +166,65 @@ struct Chosen {
 }
 
 impl Part {
+    /// Moves the next messages, in batches that are bounded by bytes.
     async fn run(self, caller: &Caller) -> Result<MoveReport> {
-        let part = Arc::new(self);
-        let looking = part.clone();
-        let (mut report, chosen) = apart(move || looking.choose()).await?;
-        report.dry_run = part.request.dry_run;
-        if part.request.dry_run {
-            report.samples = chosen.iter().take(SAMPLES_MAX).map(sample).collect();
-            return Ok(report);
-        }
-        if chosen.is_empty() {
-            return Ok(report);
-        }
-        let begun = tokio::time::Instant::now();
-        let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost)?;
-        let moved = move_chosen(&mut client, part.record.id, &chosen).await;
-        client.close().await;
-        let (moved, refused) = moved?;
-        report.moved = moved;
-        report.refused = refused;
-        if let Some(rate) = part.request.rate {
-            let due = Duration::from_secs_f64(moved as f64 / rate).min(PACE_MAX);
-            tokio::time::sleep_until(begun + due).await;
-        }
-        Ok(report)
-    }
-
-    /// Looks at the next messages and picks those that the filter leaves.
-    fn choose(&self) -> Result<(MoveReport, Vec<Chosen>)> {
-        let request = &self.request;
+        let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
+        let request = &part.request;
         let first = request.after.map_or(0, |after| after.saturating_add(1));
         // A pace is kept by parts that take no longer than a request may.
         let paced = request.rate.map_or(EXAMINED_MAX, |rate| {
             (rate * PACE_MAX.as_secs_f64()).ceil() as usize
         });
         let count = EXAMINED_MAX.min(paced.max(1));
-        let seen = self
-            .api
-            .broker()
-            .messages_from(self.record.id, Which::All, first, 0, count);
-        let limit = request.limit.unwrap_or(u64::MAX);
-        let now_ms = now_ms();
+        let (api, queue) = (part.api.clone(), part.record.id);
+        let listed = apart(move || {
+            Ok(api
+                .broker()
+                .list_messages(queue, Which::All, first, 0, count))
+        });
+        let mut listed = VecDeque::from(listed.await?);
+        let listed_count = listed.len();
         let mut report = MoveReport {
-            more: seen.len() == count,
+            dry_run: request.dry_run,
             ..MoveReport::default()
         };
+        let limit = request.limit.unwrap_or(u64::MAX);
+        while !listed.is_empty() && report.matched < limit && begun.elapsed() < PACE_MAX {
+            let (batch, bytes) = next_batch(&mut listed);
+            let memory = part.api.memory().reservation();
+            memory.resize(BATCH_COPIES * bytes).await?;
+            let looking = part.clone();
+            let (updated, chosen) = apart(move || Ok(looking.choose(batch, report))).await?;
+            report = updated;
+            if request.dry_run {
+                let room = SAMPLES_MAX - report.samples.len();
+                report.samples.extend(chosen.iter().take(room).map(sample));
+            } else if !chosen.is_empty() {
+                let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost)?;
+                let outcome = move_chosen(&mut client, queue, &chosen).await;
+                client.close().await;
+                let (moved, refused) = outcome?;
+                report.moved += moved;
+                report.refused += refused;
+            }
+        }
+        report.more = listed_count == count || report.examined < listed_count as u64;
+        if let Some(rate) = request.rate {
+            let seconds = (report.moved as f64 / rate).min(PACE_MAX.as_secs_f64());
+            tokio::time::sleep_until(begun + Duration::from_secs_f64(seconds)).await;
+        }
+        Ok(report)
+    }
+
+    /// Reads a batch and picks the messages that the filter leaves.
+    fn choose(
+        &self,
+        batch: Vec<QueuedMessage>,
+        mut report: MoveReport,
+    ) -> (MoveReport, Vec<Chosen>) {
+        let (limit, now_ms) = (self.request.limit.unwrap_or(u64::MAX), now_ms());
         let mut chosen = Vec::new();
-        for message in &seen {
+        for message in batch {
             if report.matched >= limit {
                 break;
             }
@@ -208,13 +233,13 @@ impl Part {
             if !matches!(message.state, MessageState::Ready) {
                 continue;
             }
-            if let Some(one) = self.chosen(message, now_ms) {
+            let message = self.api.broker().load_message(self.record.id, message);
+            if let Some(one) = self.chosen(&message, now_ms) {
                 report.matched += 1;
                 chosen.push(one);
             }
         }
-        report.more |= report.examined < seen.len() as u64;
-        Ok((report, chosen))
+        (report, chosen)
     }
 
     fn chosen(&self, message: &QueuedMessage, now_ms: u64) -> Option<Chosen> {
@@ -253,6 +278,20 @@ impl Part {
             false => (death.exchange.clone(), death.routing_key.clone()),
         }
     }
+}
+
+/// Takes messages up to [`BATCH_BYTES`], and at least one. Returns them with their size.
+fn next_batch(listed: &mut VecDeque<QueuedMessage>) -> (Vec<QueuedMessage>, usize) {
+    /// Classic queues do not count properties in a message's size.
+    const PROPERTY_BYTES: usize = 8 << 10;
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while let Some(message) =
+        listed.pop_front_if(|next| bytes == 0 || bytes + next.bytes as usize <= BATCH_BYTES)
+    {
+        bytes += message.bytes as usize + PROPERTY_BYTES;
+        batch.push(message);
+    }
+    (batch, bytes)
 }
 
 fn target(to: &MoveTarget, own_key: &str) -> (String, String) {

@@ -1,0 +1,204 @@
+//! Serves the connections of one HTTP listener, and bounds their number and their idle time.
+//!
+//! At the limit, a new connection replaces the one that has been longest without an authenticated
+//! request. So clients that cannot log in are unable to keep operators or health probes out.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request};
+use axum::serve::Listener;
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use tls::{ListenerStream, TlsAcceptor};
+use tokio::net::TcpListener;
+use tokio::task::{AbortHandle, Id, JoinSet};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
+
+use crate::held_body::holding;
+use crate::paths;
+use crate::write_timeout::WriteTimeout;
+
+/// The longest wait for a complete request head, on a new connection and between two requests.
+const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
+const HEAD_BYTES_MAX: usize = 64 << 10;
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a stopping listener waits for requests in progress. Without a limit, one client that
+/// never finishes its request would delay the leadership transfer and the final sync.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// How often a full listener checks for a connection that it can replace.
+const FULL_POLL: Duration = Duration::from_millis(50);
+const FULL_LOG_EVERY: Duration = Duration::from_secs(60);
+
+/// The client's address.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Peer(pub(crate) SocketAddr);
+
+/// What a connection is doing. Each of its requests carries it as an extension.
+#[derive(Clone, Debug)]
+pub(crate) struct Activity(Arc<ActivityState>);
+
+#[derive(Debug)]
+struct ActivityState {
+    is_authenticated: AtomicBool,
+    /// When it was accepted, or its last authenticated request ended.
+    idle_since: Mutex<Instant>,
+}
+
+impl Activity {
+    /// The connection is not replaced until the response to its current request has been sent.
+    pub(crate) fn authenticated(&self) {
+        self.0.is_authenticated.store(true, Ordering::Relaxed);
+    }
+
+    fn idle_since(&self) -> Option<Instant> {
+        let is_idle = !self.0.is_authenticated.load(Ordering::Relaxed);
+        is_idle.then(|| *self.0.idle_since.lock())
+    }
+}
+
+/// Lives until a response has been sent.
+struct InRequest(Activity);
+
+impl Drop for InRequest {
+    fn drop(&mut self) {
+        let state = &self.0.0;
+        if state.is_authenticated.swap(false, Ordering::Relaxed) {
+            *state.idle_since.lock() = Instant::now();
+        }
+    }
+}
+
+/// The open connections of a listener.
+#[derive(Default)]
+struct Connections {
+    tasks: JoinSet<()>,
+    open: HashMap<Id, (AbortHandle, Activity)>,
+    logged_full_at: Option<Instant>,
+}
+
+impl Connections {
+    /// Returns when fewer than `limit` connections are open.
+    async fn make_room(&mut self, limit: usize) {
+        loop {
+            while let Some(ended) = self.tasks.try_join_next_with_id() {
+                self.open
+                    .remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+            }
+            if self.open.len() < limit {
+                return;
+            }
+            if self
+                .logged_full_at
+                .is_none_or(|at| at.elapsed() >= FULL_LOG_EVERY)
+            {
+                self.logged_full_at = Some(Instant::now());
+                tracing::warn!(
+                    limit,
+                    "HTTP connection limit reached; closing the longest idle connections"
+                );
+            }
+            let open = self.open.iter();
+            let idle = open.filter_map(|(id, (_, activity))| Some((activity.idle_since()?, *id)));
+            let longest = idle.min_by_key(|(since, _)| *since);
+            match longest.and_then(|(_, id)| self.open.remove(&id)) {
+                Some((task, _)) => {
+                    task.abort();
+                    // Lets the task close its socket, and earlier connections be served.
+                    tokio::task::yield_now().await;
+                }
+                None => tokio::time::sleep(FULL_POLL).await,
+            }
+        }
+    }
+}
+
+/// Serves until `shutdown` is cancelled, then gives requests in progress [`STOP_GRACE`] to finish.
+pub(crate) async fn serve(
+    mut listener: TcpListener,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+    connections_max: usize,
+    shutdown: CancellationToken,
+) {
+    let mut connections = Connections::default();
+    let accepting = async {
+        loop {
+            let (socket, peer) = Listener::accept(&mut listener).await;
+            connections.make_room(connections_max).await;
+            // Responses are small and written whole.
+            if let Err(error) = socket.set_nodelay(true) {
+                tracing::debug!(%error, "failed to set TCP_NODELAY on an HTTP connection");
+            }
+            let stream = match &tls {
+                Some(acceptor) => acceptor.accept_lazily(socket, HANDSHAKE_TIME_MAX),
+                None => ListenerStream::plain(socket),
+            };
+            let activity = Activity(Arc::new(ActivityState {
+                is_authenticated: AtomicBool::new(false),
+                idle_since: Mutex::new(Instant::now()),
+            }));
+            let served = serve_one(
+                stream,
+                peer,
+                activity.clone(),
+                router.clone(),
+                shutdown.clone(),
+            );
+            let task = connections.tasks.spawn(served);
+            connections.open.insert(task.id(), (task, activity));
+        }
+    };
+    shutdown.run_until_cancelled(accepting).await;
+    drop(listener);
+    let drained = async { while connections.tasks.join_next().await.is_some() {} };
+    if tokio::time::timeout(STOP_GRACE, drained).await.is_err() {
+        tracing::info!("stopping without waiting for unfinished HTTP requests");
+    }
+}
+
+async fn serve_one(
+    stream: ListenerStream,
+    peer: SocketAddr,
+    activity: Activity,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let mut request = request.map(Body::new);
+        request.extensions_mut().insert(ConnectInfo(Peer(peer)));
+        request.extensions_mut().insert(activity.clone());
+        let (router, in_request) = (router.clone(), InRequest(activity.clone()));
+        // The request runs in this task, so it ends with the connection.
+        async move {
+            let Ok(response) = router.oneshot(paths::normalise(request).await).await;
+            io::Result::Ok(response.map(|body| holding(body, in_request)))
+        }
+    });
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIME_MAX)
+        .max_buf_size(HEAD_BYTES_MAX);
+    let connection = builder.serve_connection(TokioIo::new(WriteTimeout::new(stream)), service);
+    let mut connection = std::pin::pin!(connection);
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = shutdown.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%peer, %error, "HTTP connection closed");
+    }
+}

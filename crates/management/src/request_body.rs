@@ -1,0 +1,139 @@
+//! Reads a request body when its handler asks for it, within the route's limit and the memory budget.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::Method;
+use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use futures::StreamExt;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::error::{ApiError, Result};
+use crate::held_body::holding;
+use crate::memory_budget::Reservation;
+use crate::state::Api;
+
+/// The limit of a login form.
+pub(crate) const LOGIN_BYTES_MAX: usize = 8 << 10;
+/// The limit of most routes.
+pub(crate) const USUAL_BYTES_MAX: usize = 1 << 20;
+/// The limit of a published message (16 MiB as base64), of definitions and of policy files.
+pub(crate) const LARGE_BYTES_MAX: usize = 24 << 20;
+
+/// A body must arrive within this time, plus one second for each [`BYTES_PER_SECOND_MIN`] so far.
+const TIME_MAX: Duration = Duration::from_secs(10);
+const BYTES_PER_SECOND_MIN: f64 = 64.0 * 1024.0;
+/// The raw bytes, the parsed strings, and what the handler makes of them.
+const COPIES: usize = 3;
+/// A body that no handler has read is discarded up to this size. A connection cannot continue
+/// behind an unread body, and clients that send credentials only when challenged send it twice.
+const DISCARDED_BYTES_MAX: u64 = 64 << 10;
+
+/// A request's body, not read yet.
+#[derive(Clone)]
+pub(crate) struct RequestBody {
+    unread: Arc<Mutex<Option<Body>>>,
+    memory: Reservation,
+    request_bytes_max: usize,
+}
+
+impl FromRequestParts<Api> for RequestBody {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self> {
+        let body = parts.extensions.get().cloned();
+        body.ok_or_else(|| ApiError::Broken("the route has no request body layer".into()))
+    }
+}
+
+impl RequestBody {
+    /// Reads the body, and reserves the memory that it takes once it is parsed as JSON.
+    pub(crate) async fn read(self, bytes_max: usize) -> Result<Vec<u8>> {
+        let body = self.unread.lock().take().unwrap_or_default();
+        // rabbitmq: rabbit_mgmt_util:accept_body
+        let too_large = || {
+            ApiError::bad_request(format!(
+                "Exceeded HTTP request body size limit ({bytes_max} bytes for this route)"
+            ))
+        };
+        let announced = body.size_hint().exact();
+        let announced = announced.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        if announced.is_some_and(|bytes| bytes > bytes_max) {
+            discard(body).await;
+            return Err(too_large());
+        }
+        self.memory
+            .resize(COPIES * announced.unwrap_or(bytes_max))
+            .await?;
+        let mut bytes = Vec::with_capacity(announced.unwrap_or(0));
+        let (began, mut chunks) = (Instant::now(), body.into_data_stream());
+        loop {
+            let earned = Duration::from_secs_f64(bytes.len() as f64 / BYTES_PER_SECOND_MIN);
+            let deadline = (began + earned).min(Instant::now()) + TIME_MAX;
+            let Ok(chunk) = timeout_at(deadline, chunks.next()).await else {
+                return Err(ApiError::bad_request(format!(
+                    "the request body arrived too slowly; the limit is {TIME_MAX:?} of delay at \
+                     {BYTES_PER_SECOND_MIN} bytes per second"
+                )));
+            };
+            let Some(chunk) = chunk else { break };
+            let chunk = chunk.map_err(|error| ApiError::bad_request(error.to_string()))?;
+            if bytes.len() + chunk.len() > bytes_max {
+                return Err(too_large());
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        let needed = COPIES * bytes.len() + crate::json::structure_bytes(&bytes);
+        if needed > self.request_bytes_max {
+            return Err(ApiError::bad_request(format!(
+                "the request body would take about {needed} bytes of memory, and the limit is {}; \
+                 split it, or raise `memory.high_watermark`",
+                self.request_bytes_max
+            )));
+        }
+        self.memory.resize(needed).await?;
+        Ok(bytes)
+    }
+}
+
+/// Reads a body without keeping it. A client that is still sending would otherwise miss the response.
+async fn discard(body: Body) {
+    let mut chunks = body.into_data_stream();
+    let all = async { while let Some(Ok(_)) = chunks.next().await {} };
+    // After that, the connection is closed instead.
+    let _ = timeout(TIME_MAX, all).await;
+}
+
+/// Middleware: gives a request its reservation and its [`RequestBody`], and charges the response.
+pub(crate) async fn budgeted(State(api): State<Api>, request: Request, next: Next) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let is_repeatable = parts.method == Method::GET;
+    let memory = api.memory().reservation();
+    let unread = Arc::new(Mutex::new(Some(body)));
+    parts.extensions.insert(memory.clone());
+    parts.extensions.insert(RequestBody {
+        unread: Arc::clone(&unread),
+        memory: memory.clone(),
+        request_bytes_max: api.memory().request_bytes_max(),
+    });
+    let response = next.run(Request::from_parts(parts, Body::empty())).await;
+    let unread = unread.lock().take();
+    let is_small = |body: &Body| {
+        body.size_hint()
+            .upper()
+            .is_some_and(|bytes| bytes <= DISCARDED_BYTES_MAX)
+    };
+    if let Some(body) = unread.filter(is_small) {
+        discard(body).await;
+    }
+    let response_bytes = response.body().size_hint().lower() as usize;
+    if !memory.try_resize(response_bytes) && is_repeatable {
+        return memory.exhausted().into_response();
+    }
+    response.map(|body| holding(body, memory))
+}

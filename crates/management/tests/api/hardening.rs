@@ -1,0 +1,62 @@
+//! Requests that try to take more than their share, or that another site has forged.
+
+use serde_json::json;
+
+use crate::support::Stage;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_a_browser_marks_as_cross_site_is_refused() {
+    let stage = Stage::set().await;
+    for (header, status) in [
+        ("sec-fetch-site: cross-site", 403),
+        ("sec-fetch-site: same-site", 403),
+        ("origin: https://other.example", 403),
+        ("origin: null", 403),
+        ("origin: http://test", 201),
+        ("sec-fetch-site: same-origin", 204),
+        ("origin: https://allowed.example", 204),
+    ] {
+        let http = stage.admin().with_header(header);
+        http.put("/api/vhosts/v", json!({}))
+            .await
+            .expect_status(status);
+        http.get("/api/whoami").await.expect_status(200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_configured_origin_gets_cors_headers() {
+    let stage = Stage::set().await;
+    for (origin, is_allowed) in [
+        ("https://allowed.example", true),
+        ("https://other.example", false),
+    ] {
+        let http = stage.nobody().with_header(&format!("origin: {origin}"));
+        let answer = http.send("OPTIONS", "/api/vhosts/v", "").await;
+        assert_eq!(
+            answer.header("access-control-allow-origin"),
+            is_allowed.then_some(origin)
+        );
+        assert_eq!(
+            answer.header("access-control-allow-methods").is_some(),
+            is_allowed
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_route_names_its_body_limit() {
+    let stage = Stage::set().await;
+    for (method, path, limit) in [
+        ("POST", "/api/login", 8 << 10),
+        ("PUT", "/api/vhosts/v", 1 << 20),
+    ] {
+        let reason =
+            format!("Exceeded HTTP request body size limit ({limit} bytes for this route)");
+        let answer = stage
+            .admin()
+            .send(method, path, &" ".repeat(limit + 1))
+            .await;
+        answer.expect_refusal(400, "bad_request", &reason);
+    }
+}

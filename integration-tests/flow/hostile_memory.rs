@@ -1,0 +1,207 @@
+//! Large messages, transactions and HTTP requests against a broker with a watermark of 128 MiB.
+
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use integration_tests::connection::{header_payload, publish_octets};
+use integration_tests::http::Http;
+use integration_tests::request::basic_publish;
+use integration_tests::wire::frame;
+use integration_tests::{
+    BrokerProcess, Channel, Connection, Login, Method, Properties, Publication, QueueSpec,
+};
+use serde_json::json;
+
+const MIB: usize = 1 << 20;
+const WATERMARK: usize = 128 * MIB;
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn start() -> BrokerProcess {
+    BrokerProcess::start_with(&["memory.high_watermark=128MiB"])
+}
+
+fn open(address: SocketAddr) -> Channel {
+    Connection::open(address).channel(1)
+}
+
+/// The most resident memory that the broker has had; `None` where the system does not say.
+fn peak_bytes(broker: &BrokerProcess) -> Option<usize> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).ok()?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))?;
+    Some(line.trim().trim_end_matches(" kB").parse::<usize>().ok()? << 10)
+}
+
+/// Sends `basic.publish` and a content header, and no body.
+fn announce(channel: &Channel, bytes: u64) {
+    channel.send(&basic_publish(&Publication::to_queue("sink", "")));
+    let header = header_payload(bytes, &Properties::default());
+    channel
+        .connection()
+        .send_octets(&frame::frame(frame::HEADER, 1, &header));
+}
+
+fn publish_large(address: SocketAddr, count: usize) {
+    let channel = open(address);
+    channel.confirm_select();
+    let message = Publication::to_queue("sink", vec![7; 16_000_000]);
+    let octets = publish_octets(1, &message, channel.connection().frame_max());
+    for _ in 0..count {
+        channel.connection().send_octets(&octets);
+        channel
+            .connection()
+            .wait_within(1, &["basic.ack"], PATIENCE);
+    }
+}
+
+fn fill_transaction(address: SocketAddr, queue: &str, messages: usize) -> Channel {
+    let channel = open(address);
+    channel.call(&Method::new("tx.select"));
+    let message = Publication::to_queue(queue, vec![7; MIB]);
+    (0..messages).for_each(|_| channel.publish(&message));
+    channel
+}
+
+fn commit(channel: &Channel) {
+    channel.send(&Method::new("tx.commit"));
+    channel
+        .connection()
+        .wait_within(1, &["tx.commit-ok"], PATIENCE);
+}
+
+fn abuse_http(http: &Http) {
+    for query in [
+        "count=100&truncate=10",
+        "count=1&reason=expired",
+        "count=100&truncate=9999999",
+    ] {
+        http.ok("GET", &format!("/api/queues/%2F/deep/peek?{query}"), None);
+    }
+    let bomb = format!(r#"{{"a":[{}0]}}"#, r#"{"":0},"#.repeat(2_000_000));
+    for path in ["/api/queues/%2F/deep/get", "/api/definitions", "/api/login"] {
+        let answer = http.request("POST", path).octets(bomb.clone()).send();
+        assert!(
+            answer.status == 400 && answer.text.contains("limit"),
+            "{path}: {answer:?}"
+        );
+    }
+    let moved = http.ok(
+        "POST",
+        "/api/queues/%2F/deep/move",
+        Some(&json!({"to": {"queue": "sink"}})),
+    );
+    assert!(
+        moved["moved"].as_u64() > Some(0) && moved["refused"] == 0,
+        "{moved}"
+    );
+}
+
+#[test]
+fn hostile_clients_stay_within_the_watermark_and_a_half_while_a_bystander_is_served() {
+    let broker = start();
+    let (address, http) = (
+        broker.address(),
+        Http::new(broker.management().expect("It is served.")),
+    );
+    let bystander = open(address);
+    bystander.declare(&QueueSpec::durable("sink").argument("x-max-length", 0));
+    for queue in ["bystander", "deep", "committed"] {
+        bystander.declare(&QueueSpec::quorum(queue));
+    }
+    bystander.confirm_select();
+    for _ in 0..40 {
+        assert!(bystander.publish_confirmed(&Publication::to_queue("deep", vec![7; 4 * MIB])));
+    }
+    let silent = Vec::from_iter((0..12).map(|_| open(address)));
+    silent
+        .iter()
+        .for_each(|channel| announce(channel, 16 << 20));
+
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let channel = open(address);
+            channel.confirm_select();
+            while !is_over.load(Ordering::Relaxed) {
+                assert!(channel.publish_confirmed(&Publication::to_queue("bystander", "x")));
+            }
+        });
+        let mut hostile = Vec::from_iter((0..8).map(|_| scope.spawn(|| publish_large(address, 2))));
+        hostile
+            .extend((0..3).map(|_| scope.spawn(|| fill_transaction(address, "sink", 100).sync())));
+        hostile.push(scope.spawn(|| commit(&fill_transaction(address, "committed", 150))));
+        hostile.push(scope.spawn(|| abuse_http(&http)));
+        let failed = hostile
+            .into_iter()
+            .filter_map(|client| client.join().err())
+            .count();
+        is_over.store(true, Ordering::Relaxed);
+        assert_eq!(failed, 0, "{}", broker.stderr_tail());
+    });
+    bystander.expect_ready("committed", 150);
+    assert!(bystander.ready("bystander") > 10);
+    let peak = peak_bytes(&broker).unwrap_or(0);
+    println!("peak: {} MiB\n{}", peak / MIB, broker.stderr_tail());
+    assert!(peak < WATERMARK * 3 / 2, "{} MiB", peak / MIB);
+}
+
+#[test]
+fn a_commit_during_a_memory_alarm_is_applied_whole() {
+    let broker = BrokerProcess::start_with(&["flow.park_memory=1MiB", "flow.park_disk=2MiB"]);
+    let http = Http::new(broker.management().expect("It is served."));
+    let node = http.ok("GET", "/api/overview", None)["node"].clone();
+    let path = format!(
+        "/api/nodes/{}/alarm-limits",
+        node.as_str().expect("A name.")
+    );
+    let observer = open(broker.address());
+    observer.declare(&QueueSpec::quorum("q"));
+    let channel = fill_transaction(broker.address(), "q", 10);
+    channel.sync();
+    http.ok("PUT", &path, Some(&json!({"memory_alarm": true})));
+    channel.send(&Method::new("tx.commit"));
+    channel.connection().wait_for(0, &["connection.blocked"]);
+    http.ok("PUT", &path, Some(&json!({"memory_alarm": false})));
+    channel.wait_for(&["tx.commit-ok"]);
+    observer.expect_ready("q", 10);
+}
+
+#[test]
+fn a_publisher_without_permission_is_refused_before_its_body() {
+    let broker = start();
+    Http::new(broker.management().expect("It is served."))
+        .add_user("reader", "secret", "", "", ".*");
+    let login = Login::as_user("reader", "secret");
+    let channel = Connection::open_as(broker.address(), &login).channel(1);
+    announce(&channel, 16 << 20);
+    assert_eq!(channel.expect_close().code, 403);
+}
+
+#[test]
+fn silent_connections_do_not_take_the_http_port() {
+    // So few descriptors leave room for far fewer than 200 HTTP connections.
+    let launcher = ["sh", "-c", "ulimit -n 512 && exec \"$0\" \"$@\""];
+    let broker = BrokerProcess::start_by(&launcher, &[], &[]);
+    let address = broker.management().expect("It is served.");
+    let connect = |_| TcpStream::connect(address).expect("The port accepts.");
+    let _silent = Vec::from_iter((0..200).map(connect));
+    Http::new(address).ok("GET", "/api/overview", None);
+    assert!(
+        broker
+            .stderr_tail()
+            .contains("HTTP connection limit reached")
+    );
+}
+
+#[test]
+fn data_files_are_not_world_readable() {
+    let launcher = ["sh", "-c", "umask 0 && exec \"$0\" \"$@\""];
+    let broker = BrokerProcess::start_by(&launcher, &[], &[]);
+    for (name, mode) in [("journal", 0o750), ("checkpoints", 0o640)] {
+        let found = std::fs::metadata(broker.data_dir().join(name)).expect("It exists.");
+        assert_eq!(found.permissions().mode() & 0o777, mode, "{name}");
+    }
+}
