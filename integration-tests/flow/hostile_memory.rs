@@ -44,6 +44,12 @@ fn announce(channel: &Channel, bytes: u64) {
         .send_octets(&frame::frame(frame::HEADER, 1, &header));
 }
 
+#[track_caller]
+fn await_method(channel: &Channel, name: &str) {
+    let came = channel.connection().wait_within(1, &[name], PATIENCE);
+    came.unwrap_or_else(|instead| panic!("expected {name}; came {instead:?}"));
+}
+
 fn publish_large(address: SocketAddr, count: usize) {
     let channel = open(address);
     channel.confirm_select();
@@ -51,25 +57,21 @@ fn publish_large(address: SocketAddr, count: usize) {
     let octets = publish_octets(1, &message, channel.connection().frame_max());
     for _ in 0..count {
         channel.connection().send_octets(&octets);
-        channel
-            .connection()
-            .wait_within(1, &["basic.ack"], PATIENCE);
+        await_method(&channel, "basic.ack");
     }
 }
 
 fn fill_transaction(address: SocketAddr, queue: &str, messages: usize) -> Channel {
     let channel = open(address);
-    channel.call(&Method::new("tx.select"));
+    channel.call(&Method::new("tx.select", vec![]));
     let message = Publication::to_queue(queue, vec![7; MIB]);
     (0..messages).for_each(|_| channel.publish(&message));
     channel
 }
 
 fn commit(channel: &Channel) {
-    channel.send(&Method::new("tx.commit"));
-    channel
-        .connection()
-        .wait_within(1, &["tx.commit-ok"], PATIENCE);
+    channel.send(&Method::new("tx.commit", vec![]));
+    await_method(channel, "tx.commit-ok");
 }
 
 fn abuse_http(http: &Http) {
@@ -162,7 +164,7 @@ fn a_commit_during_a_memory_alarm_is_applied_whole() {
     let channel = fill_transaction(broker.address(), "q", 10);
     channel.sync();
     http.ok("PUT", &path, Some(&json!({"memory_alarm": true})));
-    channel.send(&Method::new("tx.commit"));
+    channel.send(&Method::new("tx.commit", vec![]));
     channel.connection().wait_for(0, &["connection.blocked"]);
     http.ok("PUT", &path, Some(&json!({"memory_alarm": false})));
     channel.wait_for(&["tx.commit-ok"]);
@@ -174,7 +176,7 @@ fn a_publisher_without_permission_is_refused_before_its_body() {
     let broker = start();
     Http::new(broker.management().expect("It is served."))
         .add_user("reader", "secret", "", "", ".*");
-    let login = Login::as_user("reader", "secret");
+    let login = Login::of("reader", "secret");
     let channel = Connection::open_as(broker.address(), &login).channel(1);
     announce(&channel, 16 << 20);
     assert_eq!(channel.expect_close().code, 403);

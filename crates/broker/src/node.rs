@@ -127,7 +127,7 @@ impl Node {
             elsewhere: Elsewhere::default(),
             publish_rates: PublishRates::default(),
             in_hand: InHandLimits::default(),
-            pressure: Pressure::new(options.flow.memory_limit_bytes),
+            pressure: Pressure::new(flow.options.memory_limit_bytes),
             flow,
             timers: Arc::default(),
             files: Files::default(),
