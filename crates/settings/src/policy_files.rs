@@ -3,7 +3,7 @@
 //! A file is judged whole and without a broker. What only a broker knows, whether a virtual host
 //! exists, is not looked at here. Sizes and time spans may carry units.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use broker_core::VhostName;
@@ -38,12 +38,12 @@ pub struct PolicyFiles {
 /// Reads a policy file and the folder `NAME.d` beside it, or a folder of `*.yaml`.
 ///
 /// # Errors
-/// Every fault of every file; then nothing of them may count.
+/// The errors of every file, up to a limit per file. Nothing of the files may then be applied.
 pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
     let mut faults = Vec::new();
     let files = files_of(path, &mut faults);
     let mut read = PolicyFiles::default();
-    let mut seen = HashMap::new();
+    let mut seen = Seen::default();
     for file in &files {
         let Some(text) = read_text(file, &mut faults) else {
             continue;
@@ -74,8 +74,13 @@ pub(crate) fn files_of(path: &Path, faults: &mut Vec<Fault>) -> Vec<PathBuf> {
     files
 }
 
-/// Where each policy was seen first, so that the second of a name can be told.
-type Seen = HashMap<(String, PolicyScope, String), PathBuf>;
+/// What the files have defined so far, to detect duplicates.
+#[derive(Default)]
+struct Seen {
+    /// The file of each policy, by vhost, scope and name.
+    policies: HashMap<(String, PolicyScope, String), PathBuf>,
+    defaults: HashSet<VhostName>,
+}
 
 fn read_file(
     path: &Path,
@@ -96,6 +101,7 @@ fn read_file(
             read,
             seen,
             faults,
+            fault_count: 0,
         }
         .document(&tree),
         Err(fault) => faults.push(Fault {
@@ -112,6 +118,8 @@ struct Reader<'a> {
     read: &'a mut PolicyFiles,
     seen: &'a mut Seen,
     faults: &'a mut Vec<Fault>,
+    /// The errors found in this file, including those beyond the limit that are not reported.
+    fault_count: usize,
 }
 
 const VHOST_KEYS: [&str; 3] = ["policies", "operator_policies", "defaults"];
@@ -128,6 +136,17 @@ const POLICY_KEYS: [&str; 6] = [
 
 impl Reader<'_> {
     fn fault(&mut self, path: &KeyPath, aim: Aim, problem: Problem) {
+        self.fault_count += 1;
+        if self.fault_count == yaml::FAULTS_MAX + 1 {
+            self.faults.push(Fault {
+                origin: self.source.origin(None),
+                key: None,
+                problem: yaml::too_many_faults(),
+            });
+        }
+        if self.fault_count > yaml::FAULTS_MAX {
+            return;
+        }
         let key = (!path.steps().is_empty()).then(|| path.to_string());
         self.faults.push(Fault {
             origin: self.source.origin_of(path, aim),
@@ -229,7 +248,7 @@ impl Reader<'_> {
     }
 
     fn policy(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, value: &Value) {
-        let faults_before = self.faults.len();
+        let faults_before = self.fault_count;
         let mut form = PolicyForm::default();
         let mut name = None;
         for (key, value) in self.section(path, value, &POLICY_KEYS) {
@@ -250,14 +269,14 @@ impl Reader<'_> {
             ("pattern", form.pattern.is_none()),
             ("definition", form.definition.is_none()),
         ];
-        if self.faults.len() > faults_before {
+        if self.fault_count > faults_before {
             return;
         }
         for (key, _) in missing.into_iter().filter(|(_, missing)| *missing) {
             let why = format!("a policy needs `{key}`; add it");
             self.fault(path, Aim::Value, Problem::Refused { why });
         }
-        let Some(name) = name.filter(|_| self.faults.len() == faults_before) else {
+        let Some(name) = name.filter(|_| self.fault_count == faults_before) else {
             return;
         };
         form.name = name.as_str().into();
@@ -270,7 +289,7 @@ impl Reader<'_> {
             return;
         }
         let key = (vhost.to_string(), scope, form.name.to_string());
-        if let Some(first) = self.seen.insert(key, self.path.to_owned()) {
+        if let Some(first) = self.seen.policies.insert(key, self.path.to_owned()) {
             let why = format!(
                 "policy {:?} is defined twice, first in {}; keep one of them",
                 form.name,
@@ -287,10 +306,10 @@ impl Reader<'_> {
     }
 
     fn defaults(&mut self, path: &KeyPath, vhost: &VhostName, value: &Value) {
-        let faults_before = self.faults.len();
+        let faults_before = self.fault_count;
         let definition = self.definition(path, PolicyScope::User, value);
         let is_empty = matches!(&definition, Term::Map(entries) if entries.is_empty());
-        if is_empty || self.faults.len() > faults_before {
+        if is_empty || self.fault_count > faults_before {
             return;
         }
         // The rules know defaults as a definition without a pattern.
@@ -299,8 +318,10 @@ impl Reader<'_> {
             definition: Some(definition.clone()),
             ..PolicyForm::default()
         };
-        match Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost) {
-            Ok(_) if self.read.defaults.iter().any(|other| other.vhost == *vhost) => {
+        let parsed = Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost);
+        let is_duplicate = parsed.is_ok() && !self.seen.defaults.insert(vhost.clone());
+        match parsed {
+            Ok(_) if is_duplicate => {
                 let why = format!(
                     "the defaults of virtual host {vhost:?} are also set in another file; keep \
                      only one definition"

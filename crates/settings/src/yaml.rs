@@ -4,6 +4,12 @@
 //! text a second time and fails on purpose where the path leads: the error knows the place. It
 //! runs only when there is a fault to report.
 
+mod expansion;
+mod merge;
+mod nesting;
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 
 use serde::de::{
@@ -12,9 +18,21 @@ use serde::de::{
 };
 use serde_yaml::Value;
 
-use crate::error::{Place, Problem};
+use crate::error::{Fault, Origin, Place, Problem};
 use crate::key_path::{KeyPath, Step};
-use crate::parse_error::parse_error_text;
+use crate::parse_error::{is_too_deep, parse_error_text};
+
+/// The most errors that are reported for one file. Locating each one parses the file again.
+pub(crate) const FAULTS_MAX: usize = 20;
+
+/// Returns the problem that follows the reported errors of a file that has more.
+pub(crate) fn too_many_faults() -> Problem {
+    Problem::Malformed {
+        why: format!(
+            "only the first {FAULTS_MAX} errors are shown; fix them and check the file again"
+        ),
+    }
+}
 
 /// A text that is no tree.
 #[derive(Debug)]
@@ -25,18 +43,79 @@ pub(crate) struct TextFault {
     pub(crate) problem: Problem,
 }
 
-/// Reads one document. An empty text is a null.
+/// Reads one document, with its aliases and merge keys resolved. An empty text is a null.
 pub(crate) fn read(text: &str) -> Result<Value, TextFault> {
-    serde_yaml::from_str(text).map_err(|error| text_fault(text, &error))
+    check_limits(text)?;
+    let mut tree: Value = serde_yaml::from_str(text).map_err(|error| text_fault(text, &error))?;
+    if merge::is_used(text) {
+        merge::apply(&mut tree).map_err(|path| TextFault {
+            place: locate(text, &path, Aim::Key),
+            key: Some(path.to_string()),
+            problem: Problem::Refused {
+                why: "a merge key takes a mapping or a list of mappings, as in `<<: *defaults`"
+                    .to_owned(),
+            },
+        })?;
+    }
+    Ok(tree)
+}
+
+/// Parses a YAML document in the same way as configuration files: with merge keys, and within
+/// the limits on nesting and aliases.
+///
+/// # Errors
+/// A message with the line and column, if the text is invalid or is not a `T`.
+pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+    let describe = |fault: TextFault| {
+        let fault = Fault {
+            origin: Origin::File {
+                path: "input".into(),
+                place: fault.place,
+            },
+            key: fault.key,
+            problem: fault.problem,
+        };
+        fault.to_string()
+    };
+    if merge::is_used(text) {
+        let tree = read(text).map_err(describe)?;
+        return serde_yaml::from_value(tree).map_err(parse_error_text);
+    }
+    // Without a tree in between, `T` can read a key such as `1` as a string.
+    check_limits(text).map_err(describe)?;
+    serde_yaml::from_str(text).map_err(parse_error_text)
+}
+
+fn check_limits(text: &str) -> Result<(), TextFault> {
+    check_nesting(text)?;
+    expansion::check(text)
+}
+
+/// The parser scans a whole document before it applies its depth limit, and its time per token
+/// grows with the depth. A text that is too deep is therefore parsed only up to that point.
+fn check_nesting(text: &str) -> Result<(), TextFault> {
+    let Some(prefix) = nesting::too_deep_prefix(text) else {
+        return Ok(());
+    };
+    expansion::check(prefix)?;
+    match serde_yaml::from_str::<Value>(prefix) {
+        Err(error) if is_too_deep(&error) => Err(text_fault(prefix, &error)),
+        // Any other error may come from the cut, so the whole text decides.
+        _ => Ok(()),
+    }
+}
+
+fn place_of(error: &serde_yaml::Error) -> Option<Place> {
+    error.location().map(|at| Place {
+        line: at.line(),
+        column: at.column(),
+    })
 }
 
 const DUPLICATE: &str = "duplicate entry with key ";
 
 fn text_fault(text: &str, error: &serde_yaml::Error) -> TextFault {
-    let place = error.location().map(|at| Place {
-        line: at.line(),
-        column: at.column(),
-    });
+    let place = place_of(error);
     let whole = parse_error_text(error);
     // The parser repeats the place, and names the section of a duplicate, in its message.
     let why = whole.split(" at line ").next().unwrap_or(&whole);
@@ -49,7 +128,7 @@ fn text_fault(text: &str, error: &serde_yaml::Error) -> TextFault {
             format!("{section}.{key}")
         };
         // The parser points at the section's start.
-        let place = locate(text, &KeyPath::dotted(&path), Aim::Repeat).or(place);
+        let place = locate_written(text, &KeyPath::dotted(&path), Aim::Repeat).or(place);
         return TextFault {
             place,
             key: Some(path),
@@ -88,7 +167,18 @@ pub(crate) enum Aim {
 }
 
 /// Where in `text` the path's key or value stands; `None` if the path is not there.
+/// A merged key is located in the mapping that it was merged from.
 pub(crate) fn locate(text: &str, path: &KeyPath, aim: Aim) -> Option<Place> {
+    let place = locate_written(text, path, aim);
+    if place.is_some() || !merge::is_used(text) {
+        return place;
+    }
+    let unmerged: Value = serde_yaml::from_str(text).ok()?;
+    locate_written(text, &merge::written_path(&unmerged, path)?, aim)
+}
+
+/// Locates a path in which merge keys are ordinary steps.
+fn locate_written(text: &str, path: &KeyPath, aim: Aim) -> Option<Place> {
     let seek = Seek {
         steps: path.steps(),
         aim,
@@ -96,11 +186,7 @@ pub(crate) fn locate(text: &str, path: &KeyPath, aim: Aim) -> Option<Place> {
     let error = seek
         .deserialize(serde_yaml::Deserializer::from_str(text))
         .err()?;
-    let at = error.location()?;
-    error.to_string().contains(HERE).then(|| Place {
-        line: at.line(),
-        column: at.column(),
-    })
+    place_of(&error).filter(|_| error.to_string().contains(HERE))
 }
 
 /// The message of the deliberate error. No YAML text produces it.

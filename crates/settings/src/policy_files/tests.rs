@@ -241,3 +241,42 @@ fn a_definition_that_is_nested_too_deep_names_the_limit() {
         assert!(faults[0].contains("the limit of 100 levels"), "{faults:?}");
     }
 }
+
+#[test]
+fn policies_and_definitions_can_be_merged() {
+    let text = "\
+vhosts:
+  /:
+    policies:
+      - &first
+        name: a
+        pattern: ^a
+        definition: &limits {max-length: 1, message-ttl: 1s}
+      - <<: *first
+        name: b
+        definition: {<<: *limits, max-length: 2}
+";
+    let folder = Folder::new();
+    let read = load_policies(&folder.write("policies.yaml", text)).expect("no faults");
+    let second = &read.policies[1].policy;
+    assert_eq!(
+        (&*second.name, &second.pattern),
+        ("b", &Some(Term::text("^a")))
+    );
+    let definition = second.definition.as_ref().expect("a definition");
+    assert_eq!(definition.get("max-length"), Some(&Term::Integer(2)));
+    assert_eq!(definition.get("message-ttl"), Some(&Term::Integer(1000)));
+}
+
+#[test]
+fn only_the_first_errors_of_a_file_are_reported() {
+    let policy = "      - {name: p, patern: x, definition: {max-length: 1}}\n";
+    let text = format!("vhosts:\n  /:\n    policies:\n{}", policy.repeat(100));
+    let faults = Folder::new().faults(&text);
+    assert_eq!(faults.len(), 21, "{faults:?}");
+    assert!(faults[19].starts_with("policies.yaml:23:"), "{faults:?}");
+    assert!(
+        faults[20].contains("only the first 20 errors"),
+        "{faults:?}"
+    );
+}
