@@ -14,11 +14,13 @@ mod exchange;
 mod exchange_bindings;
 mod file_policies;
 mod limits;
+mod new_patterns;
 mod parameter;
 mod permission;
 mod policy;
 mod queue;
 mod queue_checks;
+mod reconfigure;
 mod record;
 mod roster;
 mod snapshot;
@@ -42,6 +44,7 @@ pub use exchange::BUILT_IN_DOORS;
 pub use exchange_bindings::Exchange;
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
 pub use limits::TenantCounts;
+pub use new_patterns::{NewPatterns, SLOW_NAMES_MAX};
 pub use record::{
     Binding, ConnectionId, Destination, ExchangeRecord, Limits, NodeId, Parameter,
     PermissionRecord, QueueId, QueueRecord, TopicPermissionRecord, UserRecord, VhostRecord,

@@ -3,21 +3,19 @@
 //! Text and compiled form are one value, so nothing downstream needs a cache of expressions.
 //! Only the text is stored: an empty one means everything in a policy and nothing in a permission.
 
+mod analysis;
+mod program;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use fancy_regex::{Regex, RegexBuilder};
+use program::Program;
+pub use program::{BACKTRACK_STEPS_MAX, SLOW_MATCH_STEPS, WHOLE_PATTERN_BYTES_MAX, on_step_limit};
+pub(crate) use program::{backtracks, check_size, is_slow_on};
 
 /// Longest pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 4096;
-
-/// Steps that a pattern with look-around or back-references may take on one name. Beyond them it
-/// does not match: a pattern must not stop the broker.
-const BACKTRACK_STEPS_MAX: usize = 100_000;
-
-/// Bytes of compiled program that one pattern may have.
-const PROGRAM_BYTES_MAX: usize = 1024 * 1024;
 
 /// A compiled regular expression with its text.
 #[derive(Clone)]
@@ -31,7 +29,7 @@ pub struct Pattern {
 enum Matcher {
     Everything,
     Nothing,
-    Regex(Arc<Regex>),
+    Regex(Arc<Program>),
 }
 
 /// Why a pattern is none.
@@ -49,12 +47,22 @@ impl Pattern {
     pub fn compile(text: &str) -> Result<Self, PatternFault> {
         let matcher = match text {
             "" | ".*" | "^.*" | "^.*$" | ".*$" => Matcher::Everything,
-            _ => Matcher::Regex(Arc::new(compile(text)?)),
+            _ => Matcher::Regex(Arc::new(Program::compile(text)?)),
         };
         Ok(Self {
             text: text.into(),
             matcher,
         })
+    }
+
+    /// Compiles a pattern that is not stored yet, such as the filter of a request. Unlike
+    /// [`Pattern::compile`], this also limits the size of the whole compiled pattern.
+    ///
+    /// # Errors
+    /// The pattern is invalid or too large.
+    pub fn compile_bounded(text: &str) -> Result<Self, PatternFault> {
+        check_size(text)?;
+        Self::compile(text)
     }
 
     /// Compiles a permission: the empty pattern allows nothing.
@@ -83,37 +91,25 @@ impl Pattern {
         })
     }
 
-    /// Whether the pattern is found anywhere in the name.
+    /// Returns whether the pattern is found anywhere in the name. A search that reaches
+    /// [`BACKTRACK_STEPS_MAX`] is no match, and is reported to [`on_step_limit`].
     pub fn matches(&self, name: &str) -> bool {
+        let found = self.try_match(name);
+        if let (None, Matcher::Regex(program)) = (found, &self.matcher) {
+            program.report_step_limit(&self.text, name);
+        }
+        found.unwrap_or(false)
+    }
+
+    /// Returns whether the pattern is found anywhere in the name, or `None` if the search reached
+    /// [`BACKTRACK_STEPS_MAX`].
+    pub fn try_match(&self, name: &str) -> Option<bool> {
         match &self.matcher {
-            Matcher::Everything => true,
-            Matcher::Nothing => false,
-            Matcher::Regex(regex) => regex.is_match(name).unwrap_or(false),
+            Matcher::Everything => Some(true),
+            Matcher::Nothing => Some(false),
+            Matcher::Regex(program) => program.search(name),
         }
     }
-}
-
-fn compile(text: &str) -> Result<Regex, PatternFault> {
-    if text.len() > PATTERN_BYTES_MAX {
-        return Err(PatternFault {
-            problem: "regular expression is too large".into(),
-            position: 0,
-        });
-    }
-    RegexBuilder::new(&translated(text))
-        .backtrack_limit(BACKTRACK_STEPS_MAX)
-        .delegate_size_limit(PROGRAM_BYTES_MAX)
-        .build()
-        .map_err(|fault| match fault {
-            fancy_regex::Error::ParseError(position, problem) => PatternFault {
-                problem: problem.to_string().into(),
-                position,
-            },
-            other => PatternFault {
-                problem: last_line(&other.to_string()),
-                position: 0,
-            },
-        })
 }
 
 /// What a letter behind a backslash means, in the engine's words, where that is something else. It may stand in a
@@ -202,11 +198,6 @@ fn escaped<'a>(behind: &'a str, plain: &mut String) -> &'a str {
         _ => plain.extend(["\\", taken]),
     }
     after
-}
-
-/// The regular-expression engine draws the expression first and says what is wrong last.
-fn last_line(text: &str) -> Box<str> {
-    text.lines().last().unwrap_or_default().trim().into()
 }
 
 impl PartialEq for Pattern {

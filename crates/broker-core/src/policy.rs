@@ -7,11 +7,13 @@
 mod explain;
 mod keys;
 mod merge;
+mod reselection;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use keys::is_max_age;
@@ -19,6 +21,7 @@ pub use keys::{PolicyKeyUnit, policy_key_names, policy_key_unit};
 pub(crate) use merge::retry_multiplier;
 pub use merge::{EffectiveDefinition, EffectiveSettings, SettingSource};
 pub(crate) use merge::{Say, effective_settings, merge_definitions};
+pub(crate) use reselection::{PolicyNames, Reselection};
 
 use crate::names::VhostName;
 use crate::pattern::Pattern;
@@ -297,6 +300,8 @@ pub(crate) fn parse_vhost_defaults(definition: &Term, vhost: &VhostName) -> Resu
 pub struct PolicyList {
     /// Highest priority first, then by name.
     ranked: Vec<Policy>,
+    /// The priority of each policy by name, for a binary search in `ranked`.
+    priorities: FxHashMap<Arc<str>, Priority>,
 }
 
 impl PolicyList {
@@ -317,7 +322,19 @@ impl PolicyList {
 
     /// By name.
     pub fn find(&self, name: &str) -> Option<&Policy> {
-        self.ranked.iter().find(|policy| &*policy.name == name)
+        self.ranked.get(self.position(name)?)
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        Some(self.count_before(*self.priorities.get(name)?, name))
+    }
+
+    /// Returns how many policies are tried before one with this priority and name.
+    fn count_before(&self, priority: Priority, name: &str) -> usize {
+        self.ranked.partition_point(|other| {
+            let by_priority = priority.0.total_cmp(&other.priority.0);
+            by_priority.then_with(|| (*other.name).cmp(name)).is_lt()
+        })
     }
 
     /// The one policy for a queue.
@@ -337,29 +354,17 @@ impl PolicyList {
     /// Puts a policy in its place; answers the one of this name that it replaces.
     pub(crate) fn set(&mut self, policy: Policy) -> Option<Policy> {
         let old = self.remove(&policy.name);
-        let at = self
-            .ranked
-            .partition_point(|other| comes_before(other, &policy));
+        let at = self.count_before(policy.priority, &policy.name);
+        self.priorities.insert(policy.name.clone(), policy.priority);
         self.ranked.insert(at, policy);
         old
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Option<Policy> {
-        let at = self
-            .ranked
-            .iter()
-            .position(|policy| &*policy.name == name)?;
+        let at = self.position(name)?;
+        self.priorities.remove(name);
         Some(self.ranked.remove(at))
     }
-}
-
-fn comes_before(one: &Policy, other: &Policy) -> bool {
-    other
-        .priority
-        .0
-        .total_cmp(&one.priority.0)
-        .then_with(|| one.name.cmp(&other.name))
-        .is_lt()
 }
 
 fn missing_fields(form: &PolicyForm) -> Vec<Box<str>> {

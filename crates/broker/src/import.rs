@@ -1,5 +1,6 @@
 //! Changes of definitions, put through the one door in their order.
 
+use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
 
 use broker_core::metadata::{Destination, MetadataChange, QueueDeclaration};
@@ -21,6 +22,7 @@ impl Broker {
         changes: Vec<MetadataChange>,
     ) -> Result<Vec<(VhostName, QueueName)>, Refusal> {
         let mut skipped: Vec<(VhostName, QueueName)> = Vec::new();
+        let mut skipped_queues = HashSet::new();
         let mut refused: Option<(Discriminant<MetadataChange>, Refusal)> = None;
         for change in changes {
             if let Some((kind, _)) = &refused
@@ -28,7 +30,7 @@ impl Broker {
             {
                 break;
             }
-            if is_about(&change, &skipped) {
+            if is_about(&change, &skipped_queues) {
                 continue;
             }
             let Err(refusal) = self.apply(&change).await else {
@@ -39,6 +41,7 @@ impl Broker {
                     let QueueDeclaration { vhost, queue, .. } = wanted;
                     tracing::warn!(%vhost, %queue, feature, "skipped a queue in the imported definitions: it uses an unsupported feature");
                     skipped.push((vhost.clone(), queue.clone()));
+                    skipped_queues.insert((vhost.clone(), queue.clone()));
                 }
                 _ => {
                     refused.get_or_insert((discriminant(&change), refusal));
@@ -61,7 +64,7 @@ fn missing_feature(refusal: &Refusal) -> Option<&str> {
     }
 }
 
-fn is_about(change: &MetadataChange, skipped: &[(VhostName, QueueName)]) -> bool {
+fn is_about(change: &MetadataChange, skipped: &HashSet<(VhostName, QueueName)>) -> bool {
     let MetadataChange::Bind {
         vhost,
         destination: Destination::Queue(queue),
@@ -70,7 +73,5 @@ fn is_about(change: &MetadataChange, skipped: &[(VhostName, QueueName)]) -> bool
     else {
         return false;
     };
-    skipped
-        .iter()
-        .any(|(of, name)| of == vhost && name == queue)
+    skipped.contains(&(vhost.clone(), queue.clone()))
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
-use broker_core::{Refusal, storable};
+use broker_core::{Refusal, pattern, storable};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
@@ -84,6 +84,7 @@ const SNAPSHOT_FORMAT: u32 = 1;
 
 impl MetadataStore {
     pub(crate) fn new(metadata: Metadata, node: Weak<Node>, asker: Option<u64>) -> Self {
+        pattern::on_step_limit(log_step_limit);
         let version = AtomicU64::new(metadata.version());
         Self {
             state: RwLock::new(State {
@@ -126,6 +127,19 @@ impl MetadataStore {
     /// Changes whenever the metadata does.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// Refuses a change that adds a pattern which is too large or too slow. The patterns are tried
+    /// on a blocking thread and without the lock, so that no other client waits.
+    pub(crate) async fn check_patterns(&self, change: &MetadataChange) -> Result<(), Refusal> {
+        let patterns = self.read().new_patterns(change);
+        if patterns.is_empty() {
+            return Ok(());
+        }
+        let checked = tokio::task::spawn_blocking(move || patterns.check()).await;
+        checked.map_err(|error| Refusal::Broken {
+            what: format!("failed to check the patterns of a change: {error}").into(),
+        })?
     }
 
     /// Proposes a change; the answer comes when it is durable and applied.
@@ -231,6 +245,16 @@ impl MetadataStore {
             }
         }
     }
+}
+
+fn log_step_limit(text: &str, name: &str) {
+    tracing::warn!(
+        pattern = ?text,
+        name = ?name,
+        steps = pattern::BACKTRACK_STEPS_MAX,
+        "a policy or permission pattern reached the step limit and was treated as not matching; \
+         simplify the pattern (logged once per pattern)"
+    );
 }
 
 /// Who asked for a change, and its ticket.

@@ -1,6 +1,7 @@
 //! The one door: each change finds the rule that judges it and the deed that carries it out.
 
 use super::event::MetadataEvent;
+use super::reconfigure::Changed;
 use super::{
     Defaults, Metadata, MetadataChange, Outcome, PlainSettings, UserRecord, binding, exchange,
     limits,
@@ -359,6 +360,6 @@ impl Metadata {
         self.defaults = defaults;
         self.plain_settings = PlainSettings::of(&defaults);
         events.push(MetadataEvent::DefaultsChanged);
-        self.reconfigure_all(events);
+        self.reconfigure_all(|_| Changed::defaults(), events);
     }
 }

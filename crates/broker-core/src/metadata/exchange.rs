@@ -14,6 +14,7 @@ use super::{Metadata, check_name_length, check_room};
 use crate::arguments::{compare_flag, compare_text, compare_value};
 use crate::exchange::{ALTERNATE_EXCHANGE, ArgumentProblem, ExchangeKind, check_arguments};
 use crate::names::{ExchangeName, VhostName};
+use crate::policy::Policy;
 use crate::refusal::{Refusal, Resource, ResourceKind, Result};
 
 /// Names that only the broker gives.
@@ -262,11 +263,19 @@ fn note_unbound(vhost: &VhostName, gone: Vec<Arc<Binding>>, events: &mut Vec<Met
 
 /// The record as the policies of its vhost want it. None applies to the default exchange.
 // rabbitmq: the default exchange is routed without alternate exchange
-pub(super) fn with_policy(mut record: ExchangeRecord, vhost: &Vhost) -> ExchangeRecord {
+pub(super) fn with_policy(record: ExchangeRecord, vhost: &Vhost) -> ExchangeRecord {
     if record.name.as_str().is_empty() {
         return record;
     }
     let policy = vhost.policies.for_exchange(record.name.as_str());
+    with_selected_policy(record, policy)
+}
+
+/// Returns the record with `policy` applied to it.
+pub(super) fn with_selected_policy(
+    mut record: ExchangeRecord,
+    policy: Option<&Policy>,
+) -> ExchangeRecord {
     record.policy = policy.map(|policy| policy.name.clone());
     let argument = record
         .arguments

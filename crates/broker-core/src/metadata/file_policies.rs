@@ -2,13 +2,14 @@
 //!
 //! Knows no YAML: whoever reads the files brings forms. A file's word is changed by the file only.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::change::{FileDefaults, FilePolicy, MetadataChange};
 use super::event::MetadataEvent;
+use super::reconfigure::Changed;
 use super::record::QueueRecord;
 use super::{Metadata, check_name_length, check_room};
 use crate::names::VhostName;
@@ -92,26 +93,27 @@ impl Metadata {
             });
         }
         self.replace_file_defaults(defaults, events);
-        if !events.is_empty() {
-            self.reconfigure_all(events);
+        for (vhost, changed) in Changed::by_vhost(events) {
+            self.reconfigure(&vhost, &changed, events);
         }
         Ok(())
     }
 
     fn drop_file_policies_except(&mut self, wanted: &Wanted, events: &mut Vec<MetadataEvent>) {
+        let wanted: BTreeSet<(&str, PolicyScope, &str)> = wanted
+            .iter()
+            .map(|(vhost, scope, policy)| (vhost.as_str(), *scope, &*policy.name))
+            .collect();
         for vhost in self.vhosts.values_mut() {
             for scope in SCOPES {
-                let is_wanted = |name: &str| {
-                    wanted.iter().any(|(in_vhost, in_scope, policy)| {
-                        in_vhost == vhost.name() && *in_scope == scope && &*policy.name == name
-                    })
-                };
                 let of_file = vhost
                     .policies(scope)
                     .iter()
                     .filter(|policy| policy.origin == PolicyOrigin::File);
                 let gone: Vec<Arc<str>> = of_file
-                    .filter(|policy| !is_wanted(&policy.name))
+                    .filter(|policy| {
+                        !wanted.contains(&(vhost.name().as_str(), scope, &*policy.name))
+                    })
                     .map(|policy| policy.name.clone())
                     .collect();
                 for policy in gone {
@@ -285,7 +287,7 @@ fn text(name: Option<Arc<str>>) -> Option<Box<str>> {
 }
 
 fn differing(before: Values, after: Values) -> Vec<ValuePlan> {
-    let keys: std::collections::BTreeSet<_> = before.keys().chain(after.keys()).copied().collect();
+    let keys: BTreeSet<_> = before.keys().chain(after.keys()).copied().collect();
     let value = |values: &Values, key| values.get(key).map(|(value, _)| value.clone());
     let plans = keys.into_iter().map(|key| ValuePlan {
         key: key.into(),

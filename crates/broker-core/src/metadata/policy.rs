@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::event::MetadataEvent;
-use super::exchange::with_policy;
-use super::record::{QueueId, QueueRecord};
+use super::reconfigure::Changed;
+use super::record::QueueRecord;
 use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room};
 use crate::names::VhostName;
@@ -58,7 +58,7 @@ impl Metadata {
     }
 
     /// Most queues have nothing but their type: they share one value.
-    fn settings_of(&self, vhost: &Vhost, record: &QueueRecord) -> Arc<QueueSettings> {
+    pub(super) fn settings_of(&self, vhost: &Vhost, record: &QueueRecord) -> Arc<QueueSettings> {
         let is_plain = record.policy.is_none()
             && record.operator_policy.is_none()
             && vhost.defaults.is_empty()
@@ -109,6 +109,7 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let name = policy.name.clone();
+        let changed = Changed::policy(scope, &name);
         let old = self.vhost_mut(vhost)?.policies_mut(scope).set(policy);
         events.push(MetadataEvent::PolicySet {
             vhost: vhost.clone(),
@@ -116,7 +117,7 @@ impl Metadata {
             policy: name,
             created: old.is_none(),
         });
-        self.reconfigure(vhost, events);
+        self.reconfigure(vhost, &changed, events);
         Ok(())
     }
 
@@ -144,12 +145,13 @@ impl Metadata {
             return Ok(());
         };
         let policy = gone.name;
+        let changed = Changed::policy(scope, &policy);
         events.push(MetadataEvent::PolicyDeleted {
             vhost: vhost.clone(),
             scope,
             policy,
         });
-        self.reconfigure(vhost, events);
+        self.reconfigure(vhost, &changed, events);
         Ok(())
     }
 
@@ -183,64 +185,8 @@ impl Metadata {
             vhost: vhost.clone(),
             created: false,
         });
-        self.reconfigure(vhost, events);
+        self.reconfigure(vhost, &Changed::defaults(), events);
         Ok(())
-    }
-
-    pub(super) fn reconfigure_all(&mut self, events: &mut Vec<MetadataEvent>) {
-        let vhosts: Vec<VhostName> = self.vhosts.keys().cloned().collect();
-        for vhost in vhosts {
-            self.reconfigure(&vhost, events);
-        }
-    }
-
-    /// Gives every queue and exchange of a vhost the settings that hold now, and reports those
-    /// that change.
-    pub(super) fn reconfigure(&mut self, vhost: &VhostName, events: &mut Vec<MetadataEvent>) {
-        self.reconfigure_queues(vhost, events);
-        self.reconfigure_exchanges(vhost, events);
-    }
-
-    fn reconfigure_queues(&mut self, vhost: &VhostName, events: &mut Vec<MetadataEvent>) {
-        let Some(found) = self.vhosts.get(vhost) else {
-            return;
-        };
-        let mut ids: Vec<QueueId> = found.queues().map(|record| record.id).collect();
-        ids.sort_unstable();
-        for id in ids {
-            let Some(current) = self.queues.get(&id) else {
-                continue;
-            };
-            let wanted = self.configured(QueueRecord::clone(current));
-            if wanted == **current {
-                continue;
-            }
-            let record = Arc::new(wanted);
-            self.queues.insert(id, record.clone());
-            if let Some(vhost) = self.vhosts.get_mut(vhost) {
-                vhost.update_queue(record.clone());
-            }
-            events.push(MetadataEvent::QueueReconfigured { record });
-        }
-    }
-
-    fn reconfigure_exchanges(&mut self, vhost: &VhostName, events: &mut Vec<MetadataEvent>) {
-        let Some(found) = self.vhosts.get_mut(vhost) else {
-            return;
-        };
-        let mut changed: Vec<_> = found
-            .exchanges()
-            .filter_map(|exchange| {
-                let current = exchange.record();
-                let wanted = with_policy((**current).clone(), found);
-                (wanted != **current).then(|| Arc::new(wanted))
-            })
-            .collect();
-        changed.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        for record in changed {
-            found.update_exchange(record.clone());
-            events.push(MetadataEvent::ExchangeReconfigured { record });
-        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::reconfigure::Changed;
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
@@ -190,7 +191,7 @@ impl Metadata {
     /// Computes every setting again, from arguments, policies and defaults. Restoring has done so.
     pub fn recompute(&mut self) {
         self.plain_settings = PlainSettings::of(&self.defaults);
-        self.reconfigure_all(&mut Vec::new());
+        self.reconfigure_all(Changed::everything, &mut Vec::new());
     }
 
     fn restore_vhost(&mut self, stored: StoredVhost) -> Result<()> {

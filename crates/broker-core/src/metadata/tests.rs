@@ -3,6 +3,7 @@
 mod bindings;
 mod exchanges;
 mod policies;
+mod policy_cost;
 mod queues;
 mod replicas;
 mod routing;

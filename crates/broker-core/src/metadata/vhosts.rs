@@ -113,6 +113,7 @@ impl Metadata {
                 delay_store: None,
                 alternate: None,
             };
+            let record = super::exchange::with_policy(record, added);
             added.put_exchange(Arc::new(record));
             self.exchange_count += 1;
         }

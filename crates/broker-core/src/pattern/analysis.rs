@@ -1,0 +1,103 @@
+//! Derives a linear-time prefilter and a size estimate from the syntax tree of a pattern.
+
+use fancy_regex::{Assertion, Expr};
+use regex_automata::meta;
+
+use super::program::PART_BYTES_MAX;
+
+/// Bytes of a compiled prefilter. A pattern that needs a larger one runs without it.
+const PREFILTER_BYTES_MAX: usize = 256 * 1024;
+
+/// Returns whether the expression runs in linear time, without the backtracking engine.
+pub(super) fn is_regular(expr: &Expr) -> bool {
+    match expr {
+        Expr::Empty | Expr::Any { .. } | Expr::Literal { .. } | Expr::Delegate { .. } => true,
+        Expr::Assertion(assertion) => matches!(
+            assertion,
+            Assertion::StartText
+                | Assertion::EndText
+                | Assertion::StartLine { .. }
+                | Assertion::EndLine { .. }
+                | Assertion::WordBoundary
+                | Assertion::NotWordBoundary
+        ),
+        Expr::Concat(_) | Expr::Alt(_) | Expr::Group(_) | Expr::Repeat { .. } => {
+            expr.children_iter().all(is_regular)
+        }
+        _ => false,
+    }
+}
+
+/// Returns a linear-time expression that matches at least every name that `expr` matches.
+pub(super) fn prefilter(expr: &Expr) -> Option<meta::Regex> {
+    let config = meta::Config::new().nfa_size_limit(Some(PREFILTER_BYTES_MAX));
+    meta::Builder::new()
+        .configure(config)
+        .build(&relaxed(expr)?)
+        .ok()
+}
+
+/// Writes the expression without the conditions that need backtracking. Returns `None` if it has a
+/// construct for which that is not known to be safe.
+fn relaxed(expr: &Expr) -> Option<String> {
+    let children = || {
+        expr.children_iter()
+            .map(relaxed)
+            .collect::<Option<Vec<String>>>()
+    };
+    Some(match expr {
+        Expr::Any { .. }
+        | Expr::Literal { .. }
+        | Expr::Delegate { .. }
+        | Expr::Assertion(Assertion::StartText | Assertion::EndText) => written(expr),
+        Expr::Empty | Expr::Assertion(_) | Expr::LookAround(..) => String::new(),
+        Expr::Backref { .. } => "(?s:.*)".to_owned(),
+        Expr::Concat(_) | Expr::Group(_) | Expr::AtomicGroup(_) => children()?.concat(),
+        Expr::Alt(_) => format!("(?:{})", children()?.join("|")),
+        Expr::Repeat { child, lo, hi, .. } if *hi == usize::MAX => {
+            format!("(?:{}){{{lo},}}", relaxed(child)?)
+        }
+        Expr::Repeat { child, lo, hi, .. } => format!("(?:{}){{{lo},{hi}}}", relaxed(child)?),
+        _ => return None,
+    })
+}
+
+/// Returns whether the regular parts of the expression, which the backtracking engine compiles
+/// separately, take more than `limit` bytes together. It stops compiling at the limit.
+pub(super) fn compiled_bytes_exceed(expr: &Expr, limit: usize) -> bool {
+    let mut total = 0_usize;
+    let mut pending = vec![expr];
+    while let Some(next) = pending.pop() {
+        match next {
+            Expr::Literal { .. } | Expr::Assertion(_) => {}
+            _ if is_regular(next) => total = total.saturating_add(compiled_bytes(next)),
+            _ => pending.extend(next.children_iter()),
+        }
+        if total > limit {
+            return true;
+        }
+    }
+    false
+}
+
+fn compiled_bytes(regular: &Expr) -> usize {
+    let config = meta::Config::new()
+        .nfa_size_limit(Some(PART_BYTES_MAX))
+        .auto_prefilter(false);
+    match meta::Builder::new()
+        .configure(config)
+        .build(&written(regular))
+    {
+        Ok(regex) => regex.memory_usage(),
+        Err(error) if error.size_limit().is_some() => usize::MAX,
+        // Compiling the whole pattern reports syntax errors.
+        Err(_) => 0,
+    }
+}
+
+/// Writes an expression for which [`is_regular`] holds; `to_str` panics on others.
+fn written(regular: &Expr) -> String {
+    let mut text = String::new();
+    regular.to_str(&mut text, 0);
+    text
+}
