@@ -18,8 +18,10 @@ mod engine;
 mod figures;
 mod growth;
 mod journal;
+mod policies;
 mod queue;
 mod routing;
+mod yaml;
 
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -36,6 +38,8 @@ fn cases() -> Vec<Case> {
         journal::cases(),
         engine::cases(),
         growth::cases(),
+        policies::cases(),
+        yaml::cases(),
     ]
     .concat()
 }

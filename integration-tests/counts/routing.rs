@@ -29,7 +29,7 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-fn vhost() -> VhostName {
+pub(crate) fn vhost() -> VhostName {
     VhostName::new("/")
 }
 
@@ -92,7 +92,7 @@ fn binding_key(kind: &str, number: usize) -> String {
     }
 }
 
-fn declaration(queue: QueueName) -> QueueDeclaration {
+pub(crate) fn declaration(queue: QueueName) -> QueueDeclaration {
     QueueDeclaration {
         vhost: vhost(),
         queue,
