@@ -12,6 +12,10 @@ const GIB: u64 = 1024 * MIB;
 /// protocol's usual 512 MiB. Offsets are 32 bits wide, so this also keeps a file below 4 GiB.
 pub const RECORD_BYTES_MAX: u64 = GIB;
 
+/// The highest file id, serial number or generation that a file may hold. They count up from 1, so a
+/// higher one is damage, and adding to it could overflow.
+pub(crate) const COUNTER_MAX: u64 = 1 << 63;
+
 /// Sizes and bounds. `Options::default()` is what a broker uses.
 #[derive(Debug, Clone)]
 pub struct Options {

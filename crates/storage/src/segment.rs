@@ -44,6 +44,10 @@ use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::place::{Location, StoreId, Tier};
 
+/// The length of an item comes from a footer. Before more than this is allocated for a read, it is
+/// compared with the length of the file.
+const UNCHECKED_READ_BYTES_MAX: usize = 4 << 20;
+
 /// An item to be kept.
 #[derive(Debug, Clone, Copy)]
 pub struct Item<'a> {
@@ -252,7 +256,12 @@ impl SegmentStore {
             return self.read_records(&SegmentFile { key, path, file }, first, bytes_max);
         }
         let least = format::ITEM_HEADER_BYTES as usize + first.len as usize;
-        let mut bytes = vec![0; bytes_max.max(least)];
+        let mut len = bytes_max.max(least);
+        if len > UNCHECKED_READ_BYTES_MAX {
+            let file_bytes = file.len().during("stat", &path)?;
+            len = len.min(file_bytes.saturating_sub(first.offset.into()) as usize);
+        }
+        let mut bytes = vec![0; len];
         let read =
             read_full_at(&*file, &mut bytes, u64::from(first.offset)).during("read", &path)?;
         bytes.truncate(read);
@@ -480,7 +489,8 @@ impl SegmentStore {
         if let Some(trailer) = segment.trailer()? {
             let found = Survey {
                 items: trailer.items.into(),
-                item_bytes: trailer.item_bytes,
+                // The account subtracts one from the other.
+                item_bytes: trailer.item_bytes.min(trailer.items_end()),
                 file_bytes: trailer.items_end(),
                 is_adopted: trailer.kind() == Kind::Adopted,
             };

@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes};
 
 use crate::disk::{DiskFile, read_full_at, write_all_at};
 use crate::error::{During, Result, StorageError};
+use crate::options::COUNTER_MAX;
 use crate::place::{FileId, StoreId, StreamId};
 
 /// Version 2 adds the entry of a journal file. It also says that there may be adopted files among the segments,
@@ -378,8 +379,8 @@ fn parse_entry(rest: &mut &[u8], at: u64) -> Option<Entry> {
         }
         KIND_REMOVE => Some(Entry::Remove(StoreId(id))),
         KIND_STREAM => Some(Entry::Stream(StreamId(u32::try_from(id).ok()?), number)),
-        KIND_FILE => Some(Entry::File(FileId(number))),
-        KIND_SERIAL => Some(Entry::Serial(number)),
+        KIND_FILE if number <= COUNTER_MAX => Some(Entry::File(FileId(number))),
+        KIND_SERIAL if number <= COUNTER_MAX => Some(Entry::Serial(number)),
         _ => None,
     }
 }

@@ -77,7 +77,8 @@ fn parse_file_header(bytes: &[u8]) -> Option<FileHeader> {
     fields.advance(6);
     let file = FileId(fields.try_get_u64_le().ok()?);
     let capacity = fields.try_get_u64_le().ok()?;
-    Some(FileHeader::Valid { file, capacity })
+    // Offsets in a file are 32 bits wide.
+    (capacity <= u64::from(u32::MAX)).then_some(FileHeader::Valid { file, capacity })
 }
 
 pub(crate) fn encode_record_header(out: &mut Vec<u8>, file: FileId, header: &RecordHeader) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 
+use crate::options::COUNTER_MAX;
 use crate::place::{FileId, StoreId};
 
 /// The format that this release writes, and the newest that it reads.
@@ -94,6 +95,9 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Decoded> {
         return Some(Decoded::Newer { format });
     }
     let generation = fields.try_get_u64_le().ok()?;
+    if generation > COUNTER_MAX {
+        return None;
+    }
     let mut listing = Listing {
         checkpoint_serial: fields.try_get_u64_le().ok()?,
         ..Listing::default()
