@@ -32,6 +32,9 @@ use crate::route::keeps;
 /// the staged bytes of a node.
 const ORDINAL_BITS: u32 = 22;
 
+/// The highest entry id that another node may name. Adding to it cannot overflow.
+pub(crate) const ENTRY_ID_MAX: u64 = u64::MAX - (1 << ORDINAL_BITS);
+
 /// The id of the `ordinal`-th publish of a log entry: increasing along the log, the same on every
 /// member and after every restart.
 pub(crate) fn entry_id(index: u64, ordinal: usize) -> EntryId {
@@ -40,7 +43,8 @@ pub(crate) fn entry_id(index: u64, ordinal: usize) -> EntryId {
 
 /// First id that entries after the log entry `index` can have.
 pub(crate) fn first_id_after(index: u64) -> u64 {
-    (index + 1) << ORDINAL_BITS
+    // The index of a delivery watermark may come from another node.
+    index.saturating_add(1).saturating_mul(1 << ORDINAL_BITS)
 }
 
 /// The log entry that an id comes from.
@@ -111,7 +115,8 @@ fn take_over(node: &Node, payload: &[u8]) {
     for command in Commands::of(payload).into_iter().flatten().flatten() {
         match command {
             Command::Forget { queue, entries } => {
-                let entries = Vec::from_iter(entries.iter().map(EntryId));
+                let entries = entries.iter().filter(|entry| *entry <= ENTRY_ID_MAX);
+                let entries = Vec::from_iter(entries.map(EntryId));
                 node.settled_before(QueueId(queue), &entries, Settlement::Ack);
             }
             Command::Returned {
@@ -466,5 +471,12 @@ mod tests {
         assert!(ids.windows(2).all(|pair| pair[0] < pair[1]));
         assert!(entry_id(3, 4_000_000).0 < first_id_after(3));
         assert_eq!(ordinal(entry_id(3, 77)), 77);
+    }
+
+    #[test]
+    fn a_watermark_beyond_all_ids_covers_them_all() {
+        for index in [1 << 42, u64::MAX] {
+            assert_eq!(first_id_after(index), u64::MAX);
+        }
     }
 }

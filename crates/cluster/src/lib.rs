@@ -24,6 +24,8 @@ pub use links::{
     TcpTransport, Transport, UniqueId, Unreachable,
 };
 pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
+#[cfg(any(test, fuzzing))]
+pub use raft::fuzz;
 pub use raft::{
     Beginning, DIVERGED, Founding, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes,
     ReplayedLog, control_stream, single_member_state, voters_in_record, voters_in_state,

@@ -36,6 +36,8 @@ use crate::group::NodeId;
 
 /// Calls to other nodes that have no answer yet. Each group has a few for each member.
 const CALLS_MAX: usize = 100_000;
+/// The longest address with which a node may ask to join. A DNS name has at most 253 bytes.
+const ADDRESS_BYTES_MAX: usize = 1_024;
 
 /// Carries frames. Frames to one node arrive in order or not at all, unless the transport says
 /// otherwise; none arrives twice.
@@ -231,6 +233,13 @@ impl Links {
     }
 
     fn heard_join(&self, from: NodeId, address: &[u8]) {
+        if address.len() > ADDRESS_BYTES_MAX {
+            tracing::error!(
+                node = from.0,
+                "ignored a request to join: its address exceeds {ADDRESS_BYTES_MAX} bytes"
+            );
+            return;
+        }
         let service = self.service.get().and_then(Weak::upgrade);
         if let (Some(service), Ok(address)) = (service, std::str::from_utf8(address)) {
             service.join(from, address);

@@ -14,6 +14,8 @@ mod election;
 mod followers;
 mod former_leaders;
 mod forwarding;
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
 mod group;
 mod hand_over;
 mod inbound;
@@ -25,6 +27,7 @@ mod outside;
 mod pending;
 mod replay;
 mod types;
+mod validation;
 
 pub use self::newcomer::Founding;
 pub use control::{voters_in_record, voters_in_state};

@@ -112,7 +112,10 @@ pub(super) fn without(
             if first < *from {
                 left.push((first, from - 1));
             }
-            first = first.max(to + 1);
+            let Some(next) = to.checked_add(1) else {
+                return left;
+            };
+            first = first.max(next);
             if *to <= last {
                 others = rest;
             }
@@ -125,7 +128,17 @@ pub(super) fn without(
 }
 
 impl FromIterator<(u64, u64)> for Ranges {
+    /// The ranges may come from a file, so they may be empty, overlap or be out of order.
     fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Self {
+        let mut ranges = Vec::from_iter(ranges.into_iter().filter(|(first, last)| first <= last));
+        ranges.sort_unstable();
+        ranges.dedup_by(|next, kept| {
+            let overlaps = next.0 <= kept.1;
+            if overlaps {
+                kept.1 = kept.1.max(next.1);
+            }
+            overlaps
+        });
         Self {
             ranges: ranges.into_iter().collect(),
             joined: 0,
@@ -177,5 +190,14 @@ mod tests {
         for id in ids {
             assert_eq!(ranges.contains(id), !live.contains(&id), "{id}");
         }
+    }
+
+    #[test]
+    fn ranges_from_a_file_are_put_in_order() {
+        let mut ranges = Ranges::from_iter([(20, 30), (9, 7), (10, u64::MAX), (1, 2)]);
+        assert_eq!(Vec::from_iter(ranges.iter()), [(1, 2), (10, u64::MAX)]);
+        assert!(ranges.contains(31));
+        ranges.join(|_| None);
+        assert_eq!(without(ranges.iter(), &[(5, u64::MAX)]), [(1, 4)]);
     }
 }

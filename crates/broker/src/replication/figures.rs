@@ -33,6 +33,14 @@ pub(super) struct Figures {
 }
 
 impl Figures {
+    /// Returns the largest of the numbers.
+    pub(super) fn largest(&self) -> u64 {
+        self.counts
+            .into_iter()
+            .chain(self.traffic)
+            .fold(0, u64::max)
+    }
+
     fn of(counts: &QueueCounts, traffic: &QueueTraffic) -> Self {
         Self {
             counts: [

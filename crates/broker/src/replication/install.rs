@@ -17,7 +17,7 @@ use bytes::Bytes;
 use storage::{Item, Location, StorageError, StreamId, Tier};
 
 use super::snapshot::{Message, SnapshotError, newest_on_disk};
-use crate::apply::first_id_after;
+use crate::apply::{ENTRY_ID_MAX, first_id_after};
 use crate::content::Content;
 use crate::durability::{Attributes, uncounted};
 use crate::files::METADATA_STORE;
@@ -165,6 +165,9 @@ pub(super) fn install_group(
 fn runs_of(chunk: io::Result<Bytes>) -> Result<Vec<Run>, SnapshotError> {
     let mut runs: Vec<Run> = Vec::new();
     for message in postcard::from_bytes::<Vec<Message>>(&chunk?)? {
+        if message.entry > ENTRY_ID_MAX {
+            return Err(SnapshotError::EntryId(message.entry));
+        }
         match runs.last_mut() {
             Some(Ok(run)) if run[0].queue == message.queue => run.push(message),
             _ => runs.push(Ok(vec![message])),
@@ -329,5 +332,28 @@ fn entry_of(queue: &Queue, message: &Message, content: Content) -> Entry<Content
         expires_at: message.expires_at.map(Timestamp),
         delivery_count: counted.delivery_count,
         acquired_count: counted.acquired_count,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_with_an_impossible_message_id_is_refused() {
+        let read = |entry| {
+            let message = Message {
+                queue: 1,
+                entry,
+                priority: 0,
+                persistent: true,
+                expires_at: None,
+                counted: Vec::new(),
+                blob: Bytes::new(),
+            };
+            runs_of(Ok(postcard::to_stdvec(&vec![message]).unwrap().into()))
+        };
+        assert!(read(ENTRY_ID_MAX).is_ok());
+        assert!(matches!(read(u64::MAX), Err(SnapshotError::EntryId(_))));
     }
 }

@@ -132,7 +132,10 @@ impl Node {
 
     /// The leader of a group wants to know what clients of this node have in hand.
     pub(super) fn heard_roll_call(&self, leader: NodeId, group: u32) {
-        if let Some(replication) = &self.replication {
+        // An answer for a group that does not exist would be owed for ever.
+        if let Some(replication) = &self.replication
+            && (1..=self.options.groups).contains(&group)
+        {
             replication.owe_answer(group, leader);
         }
         if let Some(node) = self.me.upgrade() {

@@ -46,6 +46,8 @@ pub(crate) enum SnapshotError {
     Metadata(#[from] crate::error::OpenError),
     #[error("the metadata snapshot is empty")]
     Empty,
+    #[error("the snapshot received from another member has the invalid message id {0}")]
+    EntryId(u64),
     #[error(
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]

@@ -35,7 +35,8 @@ pub(super) struct Appending {
     breaks: u64,
 }
 
-fn last_of(request: &Request) -> Option<LogId> {
+/// The last entry that a request shows the leader to have.
+pub(super) fn last_of(request: &Request) -> Option<LogId> {
     request
         .entries
         .last()

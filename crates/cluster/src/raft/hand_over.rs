@@ -38,7 +38,7 @@ impl Leave {
     ) -> Result<Vec<u8>, postcard::Error> {
         let body = postcard::to_stdvec(request)?;
         let term = self.0.load(Ordering::Acquire);
-        match term > 0 && request.vote.leader_id().get_term() == term + 1 {
+        match term > 0 && term.checked_add(1) == Some(request.vote.leader_id().get_term()) {
             true => postcard::to_extend(&term, body),
             false => Ok(body),
         }

@@ -15,15 +15,18 @@ use super::group::Shared;
 use super::hand_over;
 use super::network::SnapshotPiece;
 use super::newcomer;
+use super::outside::Shown;
 use super::pending::{Outcome, Pending, Source};
 use super::types::{Chunks, Command, TypeConfig};
+use super::validation;
 use crate::group::NodeId;
 use crate::links::{Frame, Inbound, Kind};
 use crate::machine::{Abandoned, SnapshotMachine};
 
 impl<M: SnapshotMachine> Inbound for Shared<M> {
     fn receive(&self, from: NodeId, frame: Frame) {
-        let Some(this) = self.this.upgrade() else {
+        // A node sends nothing to itself, so such a frame comes from an impostor.
+        let Some(this) = self.this.upgrade().filter(|_| from != self.links.node()) else {
             return;
         };
         match frame.kind {
@@ -61,10 +64,15 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     fn on_append(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let request: AppendEntriesRequest<TypeConfig> = match postcard::from_bytes(&frame.body) {
+        let mut request: AppendEntriesRequest<TypeConfig> = match postcard::from_bytes(&frame.body)
+        {
             Ok(request) => request,
             Err(error) => return garbled(from, &error),
         };
+        let bytes_max = self.log.disk().record_bytes_max();
+        if let Err(error) = validation::check_append(&request, self.links.node(), bytes_max) {
+            return self.log_invalid(from, error);
+        }
         let Some(raft) = self.raft() else { return };
         self.links.runtime().clone().spawn(async move {
             // A leader of the past is refused, and must hear that: two members that are behind would else each wait for
@@ -74,10 +82,15 @@ impl<M: SnapshotMachine> Shared<M> {
                 return;
             }
             let entries = request.entries.iter().map(|entry| entry.log_id);
-            if self.stop_if_diverged(from, request.vote, entries.chain(request.prev_log_id)) {
+            let ids = Vec::from_iter(entries.chain(request.prev_log_id));
+            if self.stop_if_diverged(from, request.vote, ids.iter().copied()) {
                 return;
             }
+            if !is_outvoted && let Err(error) = self.check_history(&raft, &ids).await {
+                return self.log_invalid(from, error);
+            }
             let committed = newcomer::committed(&request);
+            request.leader_commit = validation::commit_of(&request, |index| self.log.log_id(index));
             let answer = raft.append_entries(request).await;
             if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
                 self.ear.hear();
@@ -92,6 +105,9 @@ impl<M: SnapshotMachine> Shared<M> {
             Ok(read) => read,
             Err(error) => return garbled(from, &error),
         };
+        if let Err(error) = validation::check_vote_request(&request, self.links.node()) {
+            return self.log_invalid(from, error);
+        }
         let Some(raft) = self.raft() else { return };
         self.links.runtime().clone().spawn(async move {
             if !self.may_vote_for(request.last_log_id).await {
@@ -139,16 +155,28 @@ impl<M: SnapshotMachine> Shared<M> {
 
     async fn install(&self, from: NodeId, parts: Parts) -> Option<SnapshotResponse<u64>> {
         let Parts { vote, meta, chunks } = parts;
+        let raft = self.raft()?;
+        if let Err(error) = validation::check_snapshot(vote, &meta, self.links.node()) {
+            self.log_invalid(from, error);
+            return None;
+        }
         if !self.may_follow(vote).await
             || self.stop_if_diverged(from, vote, meta.last_log_id.into_iter())
         {
             return None;
         }
+        // An outvoted leader is not checked: openraft refuses it, and it must learn that.
+        let is_outvoted = self.log.vote() > Some(vote);
+        if let Some(end) = meta.last_log_id.filter(|_| !is_outvoted)
+            && let Err(error) = self.check_snapshot_end(&raft, end).await
+        {
+            self.log_invalid(from, error);
+            return None;
+        }
         tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,
             "installing a snapshot from another member");
         let snapshot = Box::new(Chunks::Received(chunks));
-        let answer = self
-            .raft()?
+        let answer = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
         self.ear.hear();
@@ -173,6 +201,10 @@ impl<M: SnapshotMachine> Shared<M> {
         if leading.is_none() || is_stale {
             // It may know by now who does.
             return self.tell(from, number, &Outcome::NotTaken);
+        }
+        if let Err(error) = validation::check_size(batch, self.log.disk().record_bytes_max()) {
+            self.log_invalid(from, error);
+            return self.tell(from, number, &Outcome::Refused);
         }
         let source = Source::Node { node: from, number };
         let pending = Pending::new(self.this.clone(), source);
@@ -212,8 +244,11 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     fn on_leading(&self, from: NodeId, frame: &Frame) {
-        match postcard::take_from_bytes(&frame.body) {
+        match postcard::take_from_bytes::<Shown>(&frame.body) {
             Ok((shown, rest)) => {
+                if let Err(error) = validation::check_term(shown.term) {
+                    return self.log_invalid(from, error);
+                }
                 let committed = postcard::from_bytes(rest).unwrap_or_default();
                 self.end_past_term(from, &shown);
                 self.outside.hear(from, shown, committed);

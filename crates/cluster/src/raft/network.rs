@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError,
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError,
     Unreachable as NotReachable,
 };
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
@@ -22,6 +22,7 @@ use super::appending::Appending;
 use super::followers::Followers;
 use super::hand_over::Leave;
 use super::types::{Chunks, SnapshotMeta, TypeConfig, Vote};
+use super::validation::{self, Invalid};
 use crate::group::NodeId;
 use crate::links::{Kind, Links, Skill};
 
@@ -79,6 +80,12 @@ pub(super) enum SnapshotPiece {
     },
 }
 
+/// The error in a reply. Its details are not decoded: openraft's errors nest without a limit, so a
+/// peer could overflow the stack with one.
+#[derive(Debug, Deserialize, thiserror::Error)]
+#[error("the replica group has stopped on the other node; its log has the reason")]
+struct RemoteFailure;
+
 type CallError<E> = RPCError<u64, EmptyNode, RaftError<u64, E>>;
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -114,9 +121,15 @@ impl Member {
         &self,
         answer: &[u8],
     ) -> Result<A, CallError<openraft::error::Infallible>> {
-        let answer: Result<A, RaftError<u64>> =
+        let answer: Result<A, RemoteFailure> =
             postcard::from_bytes(answer).map_err(|error| NetworkError::new(&error))?;
-        answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.to.0, error)))
+        answer.map_err(|error| NetworkError::new(&error).into())
+    }
+
+    /// Logs an invalid reply. openraft waits before it calls an unreachable member again.
+    fn invalid(&self, error: Invalid) -> NotReachable {
+        tracing::error!(stream = %self.stream, node = self.to.0, %error, "dropped an invalid Raft reply from another node");
+        NotReachable::new(&error)
     }
 
     async fn push(&self, number: u64, piece: &SnapshotPiece) -> Result<(), StreamError> {
@@ -173,7 +186,11 @@ impl Member {
         };
         let answer: Option<SnapshotResponse<u64>> =
             postcard::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
-        answer.ok_or_else(|| NotReachable::new(&crate::links::Unreachable(self.to)).into())
+        let answer =
+            answer.ok_or_else(|| NotReachable::new(&crate::links::Unreachable(self.to)))?;
+        let vote =
+            validation::replied_vote(answer.vote, vote).map_err(|error| self.invalid(error))?;
+        Ok(SnapshotResponse { vote })
     }
 }
 
@@ -205,7 +222,8 @@ impl RaftNetwork<TypeConfig> for Member {
         }
         let answer = (&mut slot.insert(call).answer).await;
         let (call, answer) = slot.take().zip(answer.ok()).ok_or_else(unreachable)?;
-        let answer = call.meaning(self.read(&answer)?, &request);
+        let answer = validation::append_reply(self.read(&answer)?, &request);
+        let answer = call.meaning(answer.map_err(|error| self.invalid(error))?, &request);
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             let term = request.vote.leader_id().get_term();
             self.followers.accepted(self.to.0, term, call.since);
@@ -218,7 +236,11 @@ impl RaftNetwork<TypeConfig> for Member {
         request: VoteRequest<u64>,
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError<openraft::error::Infallible>> {
-        self.call(Kind::Vote, self.leave.write_vote(&request)).await
+        let answer: VoteResponse<u64> = self
+            .call(Kind::Vote, self.leave.write_vote(&request))
+            .await?;
+        validation::check_term(answer.vote.leader_id.term).map_err(|error| self.invalid(error))?;
+        Ok(answer)
     }
 
     async fn full_snapshot(
@@ -236,5 +258,23 @@ impl RaftNetwork<TypeConfig> for Member {
 
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(RETRY_AFTER))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::{AnyError, StorageIOError};
+
+    use super::*;
+
+    #[test]
+    fn the_error_in_a_reply_is_recognized_without_decoding_it() {
+        let cause = StorageIOError::<u64>::write_logs(AnyError::error("disk"));
+        let error = RaftError::<u64>::Fatal(Fatal::StorageError(cause.into()));
+        let reply = postcard::to_stdvec(&Err::<u64, _>(error)).unwrap();
+        for reply in [&reply[..], &reply[..1]] {
+            let read = postcard::from_bytes::<Result<u64, RemoteFailure>>(reply);
+            assert!(matches!(read, Ok(Err(RemoteFailure))));
+        }
     }
 }

@@ -107,7 +107,7 @@ impl<M: SnapshotMachine> Shared<M> {
                 vote: Vote::new_committed(shown.term, shown.leader.0),
                 prev_log_id,
                 entries: Vec::new(),
-                leader_commit: shown.committed,
+                leader_commit: shown.committed.min(self.log.last_log_id()),
             };
             raft.append_entries(request).await.is_ok()
         };

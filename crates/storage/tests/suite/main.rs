@@ -10,6 +10,7 @@ mod crash;
 mod fixture;
 mod flush;
 mod full_disk;
+mod fuzz;
 mod journal;
 mod kept;
 mod segments;

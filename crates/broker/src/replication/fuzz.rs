@@ -1,0 +1,118 @@
+//! Fuzz harness for the messages between brokers: decoding, validation and conversion. It does not
+//! run their handlers, which need a cluster.
+
+use broker_core::VhostName;
+use broker_core::refusal::Tenant;
+use bytes::Bytes;
+
+use super::figures::Figures;
+use super::wire::{
+    self, Answer, Attach, Call, Wire, WireCause, WireConsumer, WireMessage, WireSettlement,
+};
+use crate::backup::{Reply, Step};
+use crate::fuzz::records;
+use crate::tenants::elsewhere::Open;
+
+/// Runs one input. Returns whether it is a valid message.
+///
+/// # Panics
+/// A message that was accepted changes when it is encoded again or stored.
+pub fn run(input: &[u8]) -> bool {
+    let Some(decoded) = wire::read(input) else {
+        return false;
+    };
+    let encoded = wire::write(&decoded).expect("a decoded message can be encoded");
+    let again = wire::read(&encoded).expect("an encoded message can be decoded");
+    assert_eq!(wire::write(&again), Some(encoded));
+    match &decoded {
+        Wire::Publish { batch, .. } => return records::read_batch(batch),
+        Wire::Deliver { message, .. }
+        | Wire::Reply { message }
+        | Wire::Answered {
+            answer: Answer::Got { message, .. },
+            ..
+        } => {
+            let loaded = message.loaded();
+            let blob = loaded.blob().expect("a valid message can be stored");
+            assert_eq!(blob.routing_key, message.routing_key);
+            assert_eq!(blob.body, &message.body[..]);
+        }
+        _ => {}
+    }
+    true
+}
+
+/// Returns valid inputs: the messages that hold more than numbers.
+pub fn seeds() -> Vec<Vec<u8>> {
+    let message = || WireMessage {
+        exchange: "orders".to_owned(),
+        routing_key: "eu.new".to_owned(),
+        properties: Bytes::from_static(&[0x10, 0, 2]),
+        body: Bytes::from_static(b"body"),
+    };
+    let consumer = WireConsumer {
+        id: 1,
+        prefetch: 10,
+        priority: -1,
+        exclusive: false,
+        no_ack: false,
+        timeout_ms: Some(1_000),
+        cancel_notify: true,
+        paused: 0,
+    };
+    let attach = Attach {
+        holder: 2,
+        channel: 1,
+        consumer,
+        held: vec![3, 4],
+    };
+    let ask = |call| Wire::Call {
+        number: 1,
+        queue: 2,
+        call,
+    };
+    let reply = |answer| Wire::Answered { number: 1, answer };
+    let messages = [
+        ask(Call::AttachAs(attach, "tag".to_owned())),
+        ask(Call::Tell(Bytes::from_static(b"{}"))),
+        ask(Call::Backup {
+            id: 1,
+            step: Step::Read,
+        }),
+        reply(Answer::Backup(Ok(Reply::Chunk(Bytes::from_static(b"tar"))))),
+        reply(Answer::Got {
+            entry: 3,
+            redelivered: true,
+            ready_left: 4,
+            message: message(),
+        }),
+        Wire::Deliver {
+            consumer: 1,
+            entry: 3,
+            redelivered: false,
+            message: message(),
+        },
+        Wire::Reply { message: message() },
+        Wire::Settle {
+            queue: 2,
+            holder: 1,
+            entries: vec![3, 4],
+            how: WireSettlement::Requeue(WireCause::Nack),
+        },
+        Wire::Publish {
+            number: 1,
+            batch: records::valid_batch().into(),
+        },
+        Wire::Published {
+            number: 1,
+            refused: vec![0, 2],
+        },
+        Wire::Open(vec![(Tenant::Vhost(VhostName::new("/")), Open::default())]),
+        Wire::Figures(vec![(2, Figures::default())]),
+        Wire::Excused {
+            index: 9,
+            nodes: vec![2, 3],
+        },
+    ];
+    messages.iter().filter_map(wire::write).collect()
+}

@@ -1,0 +1,351 @@
+//! Fuzz harness: sends frames to node 1 of a replica group of three, which runs openraft on a paused
+//! clock and an in-memory disk.
+//!
+//! ```text
+//! input = step*
+//! step  = sender u8 · kind u8 · length u8 · body
+//! ```
+//!
+//! An even sender is node 2 and an odd one node 3. From 128 on, the body is the whole frame. A reply
+//! gets the number of the last call to its sender.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::{EmptyNode, EntryPayload, Membership};
+use parking_lot::Mutex;
+use serde::Serialize;
+use storage::{FileId, Position, StreamId};
+
+use super::control::{self, Control};
+use super::network::SnapshotPiece;
+use super::outside::Shown;
+use super::types::{
+    Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+};
+use super::{Beginning, DIVERGED, LogDisk, LogDone, LogNotes, RaftGroup, RaftTimes, ReplayedLog};
+use crate::group::NodeId;
+use crate::links::{Frame, Kind, Links, Transport};
+use crate::machine::{Abandoned, CommittedEntry, SnapshotMachine, StateMachine};
+
+const STREAM: StreamId = StreamId(1);
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+/// All steps together take less time than any of the group's randomized timers.
+const STEPS_MAX: usize = 32;
+const STEP_TIME: Duration = Duration::from_millis(3);
+const RECORD_BYTES_MAX: u64 = 100;
+
+/// The machine, disk and network of the node under test.
+#[derive(Default)]
+struct Environment {
+    has_applied: AtomicBool,
+    failure: Mutex<Option<String>>,
+    last_calls: Mutex<HashMap<NodeId, u64>>,
+}
+
+impl StateMachine for Environment {
+    type Context = ();
+
+    fn apply(&self, _entry: CommittedEntry, _contexts: Vec<()>) -> Bytes {
+        self.has_applied.store(true, Ordering::Relaxed);
+        Bytes::new()
+    }
+
+    fn abandon(&self, _payload: Bytes, _contexts: Vec<()>, _why: Abandoned) {}
+
+    fn fail(&self, why: &str) {
+        *self.failure.lock() = Some(why.to_owned());
+    }
+}
+
+impl SnapshotMachine for Environment {
+    type Error = io::Error;
+
+    fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> io::Result<u64> {
+        chunk(Bytes::from_static(b"state"));
+        Ok(0)
+    }
+
+    fn install(
+        &self,
+        _index: u64,
+        chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
+    ) -> io::Result<()> {
+        for chunk in chunks {
+            chunk?;
+        }
+        self.has_applied.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl LogDisk for Environment {
+    fn append(&self, stream: StreamId, _index: u64, payload: Bytes, done: LogDone) {
+        assert!(stream != STREAM || payload.len() as u64 <= RECORD_BYTES_MAX);
+        let at = Position {
+            file: FileId(1),
+            offset: 0,
+            len: 0,
+        };
+        // The caller holds a lock that `done` takes.
+        tokio::spawn(async move { done(Ok(Some(at))) });
+    }
+
+    fn has_room(&self) -> bool {
+        true
+    }
+
+    fn record_bytes_max(&self) -> u64 {
+        RECORD_BYTES_MAX
+    }
+}
+
+impl LogNotes for Environment {
+    fn durable(&self, _at: Position, _index: Option<u64>) {}
+}
+
+impl Transport for Environment {
+    fn send(&self, to: NodeId, frame: Bytes) -> bool {
+        let frame = Frame::parse(frame).expect("the node sends valid frames");
+        if matches!(
+            frame.kind,
+            Kind::Append | Kind::Vote | Kind::Snapshot | Kind::Ask | Kind::Recall
+        ) {
+            self.last_calls.lock().insert(to, frame.number);
+        }
+        true
+    }
+
+    fn is_up(&self, _to: NodeId) -> bool {
+        true
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        NODES[1..].to_vec()
+    }
+}
+
+/// Runs one input. Returns whether the node applied a batch or installed a snapshot.
+///
+/// # Panics
+/// The group stops for any reason but a leader that contradicts a committed entry.
+pub fn run(input: &[u8]) -> bool {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("a runtime without threads starts");
+    let environment = Arc::new(Environment::default());
+    runtime.block_on(send_steps(&environment, input));
+    if let Some(why) = environment.failure.lock().take() {
+        assert!(why.starts_with(DIVERGED), "{why}");
+    }
+    environment.has_applied.load(Ordering::Relaxed)
+}
+
+async fn send_steps(environment: &Arc<Environment>, mut input: &[u8]) {
+    let links = Links::new(NODES[0]);
+    links.connect(environment.clone());
+    let opening = RaftGroup::<Environment>::open(
+        initial_log(),
+        environment.clone(),
+        &links,
+        environment.clone(),
+        environment.clone(),
+        RaftTimes::default(),
+        Beginning::With(&NODES),
+    );
+    let _group = opening.await.expect("the initial log is valid");
+    for _ in 0..STEPS_MAX {
+        let [sender, kind, len, rest @ ..] = input else {
+            break;
+        };
+        let (body, rest) = rest.split_at(rest.len().min(usize::from(*len)));
+        input = rest;
+        let from = NODES[1 + usize::from(sender % 2)];
+        let last_call = environment.last_calls.lock().get(&from).copied();
+        let number = last_call
+            .filter(|_| *kind == Kind::Reply as u8)
+            .unwrap_or(0);
+        let mut frame = Frame::write(Kind::Reply, STREAM, number, body).to_vec();
+        frame[0] = *kind;
+        let frame = if *sender < 128 { frame } else { body.to_vec() };
+        links.receive(from, frame.into());
+        // A paused clock advances only when every task waits.
+        tokio::time::sleep(STEP_TIME).await;
+        if environment.failure.lock().is_some() {
+            break;
+        }
+    }
+}
+
+/// The log of a member that follows node 2 in term 1 and has only the first entry.
+fn initial_log() -> ReplayedLog {
+    let mut log = ReplayedLog::new(STREAM, None).expect("there is no saved state to read");
+    let first = Control::Members {
+        log_id: LogId::default(),
+        membership: members(&[1, 2, 3]),
+    };
+    for (index, record) in [(1, first), (2, Control::Vote(Vote::new_committed(1, 2)))] {
+        let record = control::write(&record).expect("records can be encoded");
+        log.control(index, &record)
+            .expect("the record was just encoded");
+    }
+    log
+}
+
+fn members(voters: &[u64]) -> Membership<u64, EmptyNode> {
+    Membership::new(vec![BTreeSet::from_iter(voters.iter().copied())], ())
+}
+
+fn id(term: u64, node: u64, index: u64) -> LogId {
+    LogId::new(LeaderId::new(term, node), index)
+}
+
+fn step<T: Serialize>(from: u8, kind: Kind, body: &T) -> Vec<u8> {
+    let body = postcard::to_stdvec(body).expect("messages can be encoded");
+    [vec![from, kind as u8, body.len() as u8], body].concat()
+}
+
+fn batch(log_id: LogId) -> Entry {
+    let command = Command {
+        payload: Bytes::from_static(b"batch"),
+        proposal: None,
+    };
+    Entry {
+        log_id,
+        payload: EntryPayload::Normal(command),
+    }
+}
+
+fn append(term: u64, from: u8, previous: LogId, entries: Vec<Entry>, commit: LogId) -> Vec<u8> {
+    let request = AppendEntriesRequest::<TypeConfig> {
+        vote: Vote::new_committed(term, from.into()),
+        prev_log_id: Some(previous),
+        entries,
+        leader_commit: Some(commit),
+    };
+    step(from, Kind::Append, &request)
+}
+
+/// Returns valid inputs: the node follows, installs a snapshot, and leads.
+pub fn seeds() -> Vec<Vec<u8>> {
+    vec![following(), installing(), leading(1)]
+}
+
+fn following() -> Vec<u8> {
+    let (first, second, replaced) = (id(1, 2, 1), id(1, 2, 2), id(2, 3, 2));
+    let removal = Entry {
+        log_id: id(2, 3, 3),
+        payload: EntryPayload::Membership(members(&[2, 3])),
+    };
+    let shown = Shown {
+        term: 2,
+        members: BTreeSet::from([2, 3]),
+    };
+    let candidate = VoteRequest::new(Vote::new(2, 3), Some(second));
+    [
+        append(
+            1,
+            2,
+            LogId::default(),
+            vec![batch(first), batch(second)],
+            first,
+        ),
+        step(3, Kind::Ask, &Some(second)),
+        step(3, Kind::Recall, &()),
+        step(2, Kind::Parting, &()),
+        step(3, Kind::Vote, &(candidate, 1_u64)),
+        append(2, 3, first, vec![batch(replaced), removal], replaced),
+        step(3, Kind::Leading, &(shown, Some(id(2, 3, 3)))),
+        step(3, Kind::Outcome, &1_u8),
+    ]
+    .concat()
+}
+
+fn installing() -> Vec<u8> {
+    let (last, next) = (id(1, 2, 9), id(1, 2, 10));
+    let meta = SnapshotMeta {
+        last_log_id: Some(last),
+        last_membership: StoredMembership::new(Some(LogId::default()), members(&[1, 2, 3])),
+        snapshot_id: String::new(),
+    };
+    let (vote, bytes) = (Vote::new_committed(1, 2), Bytes::from_static(b"state"));
+    [
+        step(2, Kind::Snapshot, &SnapshotPiece::Begin { vote, meta }),
+        step(
+            2,
+            Kind::Snapshot,
+            &SnapshotPiece::Chunk { number: 0, bytes },
+        ),
+        step(2, Kind::Snapshot, &SnapshotPiece::End { chunks: 1 }),
+        append(1, 2, last, vec![batch(next)], next),
+    ]
+    .concat()
+}
+
+/// `leave` is the term whose leader asks the node to succeed it.
+fn leading(leave: u64) -> Vec<u8> {
+    let granted = VoteResponse::<u64>::new(Vote::new(2, 1), Some(LogId::default()), true);
+    let success = step(
+        2,
+        Kind::Reply,
+        &Ok::<_, ()>(AppendEntriesResponse::<u64>::Success),
+    );
+    [
+        step(2, Kind::Elect, &leave),
+        step(2, Kind::Reply, &Ok::<_, ()>(granted)),
+        success.repeat(3),
+        step(3, Kind::Propose, b"batch"),
+        step(3, Kind::ProposeInTerm, &(2_u64.to_le_bytes(), b"batch")),
+        success.repeat(5),
+        step(3, Kind::Members, &(BTreeSet::from([1_u64, 2]), 3_u64)),
+        success.repeat(4),
+        step(2, Kind::HandOver, &2_u64),
+    ]
+    .concat()
+}
+
+#[cfg(test)]
+#[path = "../../../fuzz/mutation.rs"]
+mod mutation;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mutated_frames_never_panic_a_member() {
+        mutation::check(run, &seeds(), 1_000);
+    }
+
+    #[test]
+    fn a_member_drops_invalid_messages_and_goes_on() {
+        let (start, first) = (LogId::default(), id(1, 2, 1));
+        let oversized = [vec![2, Kind::Propose as u8, 200], vec![0; 200]].concat();
+        let invalid = [
+            append(1, 2, start, vec![batch(id(1, 2, 5))], start),
+            append(1, 2, start, vec![batch(first)], id(0, 9, 50)),
+            append(1, 2, id(1, 2, u64::MAX), vec![batch(first)], start),
+        ];
+        for input in invalid {
+            assert!(!run(&input));
+            assert!(run(&[input, following()].concat()));
+        }
+        assert!(run(&leading(u64::MAX)));
+        let granted = VoteResponse::<u64>::new(Vote::new(2, 1), Some(start), true);
+        let conflict = AppendEntriesResponse::<u64>::Conflict;
+        let misled_leader = [
+            step(2, Kind::Elect, &()),
+            step(2, Kind::Reply, &Ok::<_, ()>(granted)),
+            step(2, Kind::Reply, &Ok::<_, ()>(conflict)),
+            oversized,
+        ];
+        assert!(!run(&misled_leader.concat()));
+    }
+}

@@ -1,0 +1,333 @@
+//! Checks the Raft messages of other nodes before openraft sees them.
+//!
+//! openraft trusts its peers. It panics, or reports a storage failure, when entries have gaps, a
+//! commit index is not in the log, or a reply does not fit its request. A correct node sends none of
+//! these, so such a message is logged and dropped.
+
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::{EmptyNode, EntryPayload, Membership};
+
+use super::appending::last_of;
+use super::group::Shared;
+use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
+use crate::group::NodeId;
+use crate::machine::SnapshotMachine;
+
+/// The highest term or log index that a peer may name. Adding to it cannot overflow.
+const NUMBER_MAX: u64 = 1 << 62;
+
+type Append = AppendEntriesRequest<TypeConfig>;
+
+/// The rule that a message breaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Invalid {
+    #[error("a term or log index exceeds {NUMBER_MAX}")]
+    Number,
+    #[error("the vote is not one that its sender can have")]
+    Vote,
+    #[error("the log ids are not in order")]
+    Order,
+    #[error("the membership has an empty set of voters, or a voter that is not among its nodes")]
+    Membership,
+    #[error("an entry has {bytes} bytes, but this node's journal accepts at most {bytes_max}")]
+    TooLarge { bytes: u64, bytes_max: u64 },
+    #[error("it contradicts committed entry {0}")]
+    Committed(LogId),
+    #[error("the reply does not fit the request")]
+    Reply,
+}
+
+fn require(holds: bool, otherwise: Invalid) -> Result<(), Invalid> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+pub(super) fn check_term(term: u64) -> Result<(), Invalid> {
+    require(term <= NUMBER_MAX, Invalid::Number)
+}
+
+pub(super) fn check_size(payload: &[u8], bytes_max: u64) -> Result<(), Invalid> {
+    let bytes = payload.len() as u64;
+    require(bytes <= bytes_max, Invalid::TooLarge { bytes, bytes_max })
+}
+
+/// A leader's vote is committed, a candidate's is not, and neither names the receiver.
+fn check_vote(vote: Vote, is_leader: bool, me: NodeId) -> Result<(), Invalid> {
+    check_term(vote.leader_id.term)?;
+    let is_possible = vote.committed == is_leader && vote.leader_id.node_id != me.0;
+    require(is_possible, Invalid::Vote)
+}
+
+/// A leader has no entry of a later leader.
+fn check_log_id(id: LogId, leader: Vote) -> Result<(), Invalid> {
+    require(id.index <= NUMBER_MAX, Invalid::Number)?;
+    require(id.leader_id <= leader.leader_id, Invalid::Order)
+}
+
+/// Whether one log can hold both entries: leader ids never decrease along a log.
+fn can_share_log(a: LogId, b: LogId) -> bool {
+    a.cmp(&b) == a.index.cmp(&b.index)
+}
+
+fn check_membership(membership: &Membership<u64, EmptyNode>) -> Result<(), Invalid> {
+    let has_voters = membership
+        .get_joint_config()
+        .iter()
+        .all(|set| !set.is_empty());
+    let has_nodes = membership
+        .voter_ids()
+        .all(|id| membership.get_node(&id).is_some());
+    require(has_voters && has_nodes, Invalid::Membership)
+}
+
+pub(super) fn check_vote_request(request: &VoteRequest<u64>, me: NodeId) -> Result<(), Invalid> {
+    check_vote(request.vote, false, me)
+}
+
+pub(super) fn check_append(request: &Append, me: NodeId, bytes_max: u64) -> Result<(), Invalid> {
+    check_vote(request.vote, true, me)?;
+    let mut previous = request.prev_log_id;
+    if let Some(id) = previous {
+        check_log_id(id, request.vote)?;
+    }
+    for entry in &request.entries {
+        let id = entry.log_id;
+        check_log_id(id, request.vote)?;
+        let index = previous.map_or(0, |previous| previous.index + 1);
+        require(id.index == index && Some(id) > previous, Invalid::Order)?;
+        match &entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Normal(command) => check_size(&command.payload, bytes_max)?,
+            EntryPayload::Membership(membership) => check_membership(membership)?,
+        }
+        previous = Some(id);
+    }
+    Ok(())
+}
+
+pub(super) fn check_snapshot(vote: Vote, meta: &SnapshotMeta, me: NodeId) -> Result<(), Invalid> {
+    check_vote(vote, true, me)?;
+    if let Some(last) = meta.last_log_id {
+        check_log_id(last, vote)?;
+        let members_at = *meta.last_membership.log_id();
+        let is_covered = members_at.is_none_or(|id| id <= last && id.index <= last.index);
+        require(is_covered, Invalid::Order)?;
+    }
+    check_membership(meta.last_membership.membership())
+}
+
+/// Returns the vote of a reply in a form that can only make this node step down.
+///
+/// A peer may remember a vote for this node that this node has lost with its disk. openraft would
+/// go on leading under it, so it becomes a vote for nobody in the same term.
+pub(super) fn replied_vote(vote: Vote, own: Vote) -> Result<Vote, Invalid> {
+    check_term(vote.leader_id.term)?;
+    if vote > own && vote.leader_id.node_id == own.leader_id.node_id {
+        return Ok(Vote::new(vote.leader_id.term, u64::MAX));
+    }
+    Ok(vote)
+}
+
+pub(super) fn append_reply(
+    reply: AppendEntriesResponse<u64>,
+    request: &Append,
+) -> Result<AppendEntriesResponse<u64>, Invalid> {
+    match reply {
+        AppendEntriesResponse::Success => Ok(reply),
+        AppendEntriesResponse::Conflict if request.prev_log_id.is_some() => Ok(reply),
+        AppendEntriesResponse::HigherVote(vote) if vote > request.vote => {
+            replied_vote(vote, request.vote).map(AppendEntriesResponse::HigherVote)
+        }
+        // Followers never send `PartialSuccess`; `appending` derives it on the leader.
+        _ => Err(Invalid::Reply),
+    }
+}
+
+/// Returns the entry up to which a valid request may commit: the leader's commit index, but no
+/// further than the request shows the two logs to be equal. `own` looks up this member's log.
+pub(super) fn commit_of(request: &Append, own: impl FnOnce(u64) -> Option<LogId>) -> Option<LogId> {
+    let (commit, last) = (request.leader_commit?, last_of(request)?);
+    if commit.index >= last.index {
+        return can_share_log(commit, last).then_some(last);
+    }
+    let mut sent = request.entries.iter().map(|entry| entry.log_id);
+    let found = sent
+        .find(|id| id.index == commit.index)
+        .or_else(|| own(commit.index));
+    found.filter(|id| *id == commit)
+}
+
+impl<M: SnapshotMachine> Shared<M> {
+    pub(super) fn log_invalid(&self, from: NodeId, error: Invalid) {
+        tracing::error!(stream = %self.stream, node = from.0, %error, "dropped an invalid Raft message from another node");
+    }
+
+    /// Checks that a leader's log ids replace nothing that openraft counts as committed. That can be
+    /// more than `divergence` knows of, which goes by the applied entries.
+    pub(super) async fn check_history(&self, raft: &Raft, ids: &[LogId]) -> Result<(), Invalid> {
+        let last = self.log.last_log_id();
+        let differs = |id: &LogId| {
+            last.is_some_and(|last| id.index <= last.index && *id != last)
+                && self.log.log_id(id.index) != Some(*id)
+        };
+        // The usual request only extends the log, and need not wait for openraft's state.
+        if !ids.iter().any(differs) {
+            return Ok(());
+        }
+        let committed = raft.with_raft_state(|state| {
+            let membership = *state.membership_state.committed().log_id();
+            state.committed.max(membership)
+        });
+        let Ok(Some(committed)) = committed.await else {
+            return Ok(());
+        };
+        let fits = |id: &LogId| {
+            let is_replaced = self.log.log_id(id.index).is_some_and(|own| own != *id);
+            can_share_log(*id, committed) && !(is_replaced && id.index <= committed.index)
+        };
+        require(ids.iter().all(fits), Invalid::Committed(committed))
+    }
+
+    /// As `check_history`, for the last entry of a snapshot.
+    pub(super) async fn check_snapshot_end(&self, raft: &Raft, end: LogId) -> Result<(), Invalid> {
+        let last = self.log.last_log_id();
+        let is_in_order = last.is_none_or(|last| end.index <= last.index || end > last);
+        require(is_in_order, Invalid::Order)?;
+        self.check_history(raft, &[end]).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::types::{Command, Entry, LeaderId, StoredMembership};
+    use super::*;
+
+    const ME: NodeId = NodeId(1);
+
+    fn id(term: u64, index: u64) -> LogId {
+        LogId::new(LeaderId::new(term, 2), index)
+    }
+
+    /// A request of node 2 in term 5.
+    fn append(prev_log_id: Option<LogId>, ids: &[LogId]) -> Append {
+        let blank = |id: &LogId| Entry {
+            log_id: *id,
+            payload: EntryPayload::Blank,
+        };
+        Append {
+            vote: Vote::new_committed(5, 2),
+            prev_log_id,
+            entries: ids.iter().map(blank).collect(),
+            leader_commit: None,
+        }
+    }
+
+    #[test]
+    fn entries_must_follow_each_other_and_their_leader() {
+        let check = |previous, ids: &[LogId]| check_append(&append(previous, ids), ME, 8);
+        assert_eq!(check(None, &[id(0, 0), id(5, 1)]), Ok(()));
+        assert_eq!(check(Some(id(3, 7)), &[id(3, 8), id(4, 9)]), Ok(()));
+        assert_eq!(check(None, &[id(1, 1)]), Err(Invalid::Order));
+        assert_eq!(check(Some(id(3, 7)), &[id(3, 9)]), Err(Invalid::Order));
+        assert_eq!(check(Some(id(3, 7)), &[id(2, 8)]), Err(Invalid::Order));
+        assert_eq!(check(Some(id(3, 7)), &[id(6, 8)]), Err(Invalid::Order));
+        assert_eq!(check(Some(id(3, u64::MAX)), &[]), Err(Invalid::Number));
+    }
+
+    #[test]
+    fn a_vote_must_be_one_that_its_sender_can_have() {
+        let check = |vote| {
+            check_append(
+                &Append {
+                    vote,
+                    ..append(None, &[])
+                },
+                ME,
+                8,
+            )
+        };
+        assert_eq!(check(Vote::new(5, 2)), Err(Invalid::Vote));
+        assert_eq!(check(Vote::new_committed(5, ME.0)), Err(Invalid::Vote));
+        assert_eq!(
+            check(Vote::new_committed(u64::MAX, 2)),
+            Err(Invalid::Number)
+        );
+        let ask = |vote| check_vote_request(&VoteRequest::new(vote, None), ME);
+        assert_eq!(ask(Vote::new(5, u64::MAX)), Ok(()));
+        assert_eq!(ask(Vote::new_committed(5, 2)), Err(Invalid::Vote));
+    }
+
+    #[test]
+    fn an_entry_must_fit_the_journal_and_name_voters() {
+        let check = |payload| {
+            let mut request = append(None, &[id(1, 0)]);
+            request.entries[0].payload = payload;
+            check_append(&request, ME, 8)
+        };
+        let large = Command {
+            payload: vec![0_u8; 9].into(),
+            proposal: None,
+        };
+        let too_large = Invalid::TooLarge {
+            bytes: 9,
+            bytes_max: 8,
+        };
+        assert_eq!(check(EntryPayload::Normal(large)), Err(too_large));
+        let nobody = Membership::new(vec![BTreeSet::new()], ());
+        assert_eq!(
+            check(EntryPayload::Membership(nobody)),
+            Err(Invalid::Membership)
+        );
+    }
+
+    #[test]
+    fn a_snapshot_must_cover_its_membership() {
+        let check = |members_at| {
+            let members = Membership::new(vec![BTreeSet::from([1, 2])], ());
+            let meta = SnapshotMeta {
+                last_log_id: Some(id(4, 10)),
+                last_membership: StoredMembership::new(Some(members_at), members),
+                snapshot_id: String::new(),
+            };
+            check_snapshot(Vote::new_committed(5, 2), &meta, ME)
+        };
+        assert_eq!(check(id(4, 10)), Ok(()));
+        assert_eq!(check(id(3, 11)), Err(Invalid::Order));
+        assert_eq!(check(id(5, 9)), Err(Invalid::Order));
+    }
+
+    #[test]
+    fn only_entries_that_both_logs_have_are_committed() {
+        let commit = |leader_commit| {
+            let mut request = append(Some(id(3, 7)), &[id(4, 8), id(4, 9)]);
+            request.leader_commit = Some(leader_commit);
+            commit_of(&request, |index| Some(id(3, index)))
+        };
+        for known in [id(3, 5), id(3, 7), id(4, 8), id(4, 9)] {
+            assert_eq!(commit(known), Some(known));
+        }
+        assert_eq!(commit(id(5, 1_000)), Some(id(4, 9)));
+        for unknown in [id(1, 1_000), id(2, 5), id(3, 8), id(5, 9)] {
+            assert_eq!(commit(unknown), None);
+        }
+    }
+
+    #[test]
+    fn a_reply_must_fit_its_request() {
+        use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess};
+        let first = append(None, &[id(1, 0)]);
+        for reply in [Conflict, PartialSuccess(None), HigherVote(first.vote)] {
+            assert_eq!(append_reply(reply, &first), Err(Invalid::Reply));
+        }
+        assert_eq!(
+            append_reply(Conflict, &append(Some(id(1, 0)), &[])),
+            Ok(Conflict)
+        );
+        let forgotten = HigherVote(Vote::new_committed(6, 2));
+        assert_eq!(
+            append_reply(forgotten, &first),
+            Ok(HigherVote(Vote::new(6, u64::MAX)))
+        );
+    }
+}
