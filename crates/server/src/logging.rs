@@ -3,11 +3,14 @@
 //! Everything goes to standard error, because containers and service managers collect it there.
 //! Secrets never reach the log: the types that hold them do not print them.
 
+mod escape;
+
 use std::io::{IsTerminal, stderr};
 use std::panic::PanicHookInfo;
 
 use settings::LogFormat;
 use tracing::Subscriber;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
@@ -27,8 +30,8 @@ pub(crate) fn start(log: &settings::Log) -> Result<LogLevel, LevelError> {
     let (filter, handle) = reload::Layer::new(filter(&log.level)?);
     let lines: Box<dyn Layer<_> + Send + Sync> = match log.format {
         LogFormat::Json => json_lines(),
-        LogFormat::Text => text_lines(false),
-        LogFormat::Auto => text_lines(stderr().is_terminal()),
+        LogFormat::Text => text_lines(false, stderr),
+        LogFormat::Auto => text_lines(stderr().is_terminal(), stderr),
     };
     tracing_subscriber::registry()
         .with(filter)
@@ -57,11 +60,16 @@ fn filter(level: &str) -> Result<EnvFilter, LevelError> {
     EnvFilter::try_new(format!("{SILENT},{level}")).map_err(|error| LevelError(error.to_string()))
 }
 
-fn text_lines<S>(colours: bool) -> Box<dyn Layer<S> + Send + Sync>
+fn text_lines<S, W>(colours: bool, writer: W) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a>,
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    fmt::layer().with_writer(stderr).with_ansi(colours).boxed()
+    fmt::layer()
+        .fmt_fields(escape::EscapedFields)
+        .with_writer(writer)
+        .with_ansi(colours)
+        .boxed()
 }
 
 fn json_lines<S>() -> Box<dyn Layer<S> + Send + Sync>
@@ -198,5 +206,26 @@ mod tests {
             text.contains("queue 7 is upside down") && text.contains("logging.rs"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn names_cannot_add_lines_or_control_the_terminal() {
+        for colours in [false, true] {
+            let buffer = Buffer::default();
+            let writer = buffer.clone();
+            let lines = text_lines::<Registry, _>(colours, move || writer.clone());
+            let name = "x\nFORGED\r\x1b[2J\x7f\u{9b}\u{202e}";
+            let error = std::io::Error::other(name);
+            let error: &(dyn std::error::Error + 'static) = &error;
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+                let _span = tracing::info_span!("connection", vhost = %name).entered();
+                tracing::info!(quoted = name, plain = %name, error, "queue {name} not found");
+            });
+            let text = buffer.text();
+            assert_eq!(text.lines().count(), 1, "{text}");
+            let escaped = r"x\nFORGED\r\u{1b}[2J\u{7f}\u{9b}\u{202e}";
+            assert_eq!(text.matches(escaped).count(), 5, "{text}");
+            assert_eq!(text.contains('\x1b'), colours, "{text}");
+        }
     }
 }
