@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::{HeaderValue, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 use ureq::{Agent, Body, Proxy, http};
 
 use crate::REASON_HEADER;
@@ -112,6 +115,22 @@ impl Client {
     /// # Errors
     /// The address is no URL, or the certificates are none.
     pub fn new(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::build(options, None)
+    }
+
+    /// Like [`Client::new`], and presents a certificate to the server. Both arguments are PEM.
+    ///
+    /// # Errors
+    /// As for [`Client::new`], or the certificate or key is invalid, or they do not match.
+    pub fn with_certificate(
+        options: ClientOptions,
+        chain: &[u8],
+        key: &[u8],
+    ) -> Result<Self, ClientError> {
+        Self::build(options, Some(client_certificate(chain, key)?))
+    }
+
+    fn build(options: ClientOptions, certificate: Option<ClientCert>) -> Result<Self, ClientError> {
         let url = options.url.trim_end_matches('/').to_owned();
         if !(url.starts_with("http://") || url.starts_with("https://")) {
             return Err(ClientError::Options(format!(
@@ -125,7 +144,7 @@ impl Client {
             .proxy(proxy)
             .timeout_global(options.timeout)
             .http_status_as_error(false)
-            .tls_config(tls(&options)?)
+            .tls_config(tls(&options, certificate)?)
             .user_agent(concat!("sluicemq-client/", env!("CARGO_PKG_VERSION")))
             .build()
             .new_agent();
@@ -152,6 +171,14 @@ impl Client {
             let is_https = url.scheme_str() == Some("https");
             url.port_u16().unwrap_or(if is_https { 443 } else { 80 })
         });
+        self
+    }
+
+    /// Logs in with these credentials alone, without the operator key.
+    #[must_use]
+    pub fn with_credentials(mut self, user: &str, password: &str) -> Self {
+        self.authorization = Some(basic(user, password));
+        self.operator_port = None;
         self
     }
 
@@ -402,10 +429,34 @@ fn is_this_machine(url: &Uri) -> bool {
     }
 }
 
-fn tls(options: &ClientOptions) -> Result<TlsConfig, ClientError> {
+fn client_certificate(chain: &[u8], key: &[u8]) -> Result<ClientCert, ClientError> {
+    fn invalid(part: &str, why: impl std::fmt::Display) -> ClientError {
+        ClientError::Options(format!("invalid client {part}: {why}"))
+    }
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
+    let chain = chain.map_err(|error| invalid("certificate", error))?;
+    if chain.is_empty() {
+        return Err(invalid("certificate", "expected a certificate in PEM"));
+    }
+    let certificates: Vec<Certificate<'static>> = chain
+        .iter()
+        .map(|der| Certificate::from_der(der.as_ref()).to_owned())
+        .collect();
+    let no_key = || invalid("key", "expected an unencrypted private key in PEM");
+    // ureq panics at the first request if rustls refuses the pair, so it is checked here.
+    let key_der = PrivateKeyDer::from_pem_slice(key).map_err(|_| no_key())?;
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    CertifiedKey::from_der(chain, key_der, &provider)
+        .map_err(|error| invalid("certificate or key", error))?;
+    let key = PrivateKey::from_pem(key).map_err(|_| no_key())?;
+    Ok(ClientCert::new_with_certs(&certificates, key))
+}
+
+fn tls(options: &ClientOptions, certificate: Option<ClientCert>) -> Result<TlsConfig, ClientError> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = TlsConfig::builder()
         .unversioned_rustls_crypto_provider(provider)
+        .client_cert(certificate)
         .disable_verification(options.insecure);
     let mut certificates = Vec::new();
     for item in ureq::tls::parse_pem(&options.certificates) {
