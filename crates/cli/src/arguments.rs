@@ -11,7 +11,7 @@ use crate::commands::{
     show, status, top, wait,
 };
 use crate::failure::{Failure, Result};
-use crate::output::Format;
+use crate::output::{Format, TableStyle};
 
 /// Manage a SluiceMQ broker through its HTTP API.
 ///
@@ -63,6 +63,12 @@ pub(crate) struct Shared {
     /// CA certificates (PEM) used to verify the broker's certificate.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
+    /// Client certificate (PEM) to present to the broker.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) tls_cert_file: Option<PathBuf>,
+    /// Private key (PEM) of the client certificate.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) tls_key_file: Option<PathBuf>,
     /// Do not verify the broker's TLS certificate.
     #[arg(long, global = true)]
     pub(crate) insecure: bool,
@@ -78,6 +84,9 @@ pub(crate) struct Shared {
     /// Print only results, without progress or status messages.
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
+    /// Borders of lists; only `rabbitmqadmin` has this option.
+    #[arg(skip)]
+    pub(crate) table_style: Option<TableStyle>,
 }
 
 /// One verb.

@@ -16,6 +16,8 @@ pub(crate) enum Invocation {
     Native(Vec<String>),
     /// The verbs of `rabbitmqctl` and `rabbitmq-diagnostics`.
     Classic(Vec<String>),
+    /// The command line of `rabbitmqadmin`.
+    Admin(Vec<String>),
     /// Those of `rabbitmq-plugins`.
     Plugins(Vec<String>),
 }
@@ -57,11 +59,7 @@ pub(crate) fn invocation(arguments: impl Iterator<Item = OsString>) -> Invocatio
     match tool {
         Tool::Rabbitmqctl => return Invocation::Classic(words),
         Tool::RabbitmqPlugins => return Invocation::Plugins(words),
-        Tool::Rabbitmqadmin => {
-            words = words.into_iter().flat_map(named_value).collect();
-            words.iter_mut().skip(1).for_each(admin_option);
-            password_of_user(&mut words);
-        }
+        Tool::Rabbitmqadmin => return Invocation::Admin(words),
         Tool::Sluicectl if is_classic(&words) => return Invocation::Classic(words),
         Tool::Sluicectl => {}
     }
@@ -79,7 +77,7 @@ fn is_classic(words: &[String]) -> bool {
 }
 
 /// Options that take a value, for finding the verb behind them.
-const WITH_VALUE: [&str; 23] = [
+const WITH_VALUE: [&str; 26] = [
     "--context",
     "--url",
     "-H",
@@ -103,6 +101,9 @@ const WITH_VALUE: [&str; 23] = [
     "--formatter",
     "-V",
     "--tls-ca-cert-file",
+    "--tls-cert-file",
+    "--tls-key-file",
+    "--erlang-cookie",
 ];
 
 /// Where the verb is: the first word that is no option and no option's value.
@@ -133,34 +134,45 @@ fn named_value(word: String) -> Vec<String> {
     }
 }
 
-// rabbitmqadmin: -p is the password, -V the vhost
-fn admin_option(word: &mut String) {
-    let ours = match word.as_str() {
-        "-p" => "--password",
-        "-V" => "--vhost",
-        "--tls-ca-cert-file" => "--ca",
-        "--destination-type" => "--to",
-        "--non-interactive" => "--quiet",
-        _ => return,
-    };
-    ours.clone_into(word);
-}
-
-/// Behind `declare user` a password is the new user's.
-fn password_of_user(words: &mut [String]) {
-    let Some(at) = verb_at(words) else {
-        return;
-    };
-    let behind = words.get_mut(at..).unwrap_or_default();
-    let is_user = |word: &String| word == "user" || word == "users";
-    let is_declaring = behind.iter().take(2).any(|word| word == "declare");
-    if is_declaring && behind.iter().take(2).any(is_user) {
-        for word in behind {
-            if word == "--password" {
-                "--secret".clone_into(word);
-            }
+/// Translates a `rabbitmqadmin` command line without its global flags to sluicectl's grammar.
+pub(crate) fn admin_command(words: Vec<String>) -> Vec<String> {
+    let is_user = declares_user(&words);
+    let mut translated: Vec<String> = Vec::new();
+    for word in words {
+        // These options take values that often contain an equals sign.
+        let is_value = translated.last().is_some_and(|last| {
+            matches!(
+                last.as_str(),
+                "-p" | "--password"
+                    | "--password-hash"
+                    | "--name"
+                    | "--payload"
+                    | "--pattern"
+                    | "--routing-key"
+            )
+        });
+        match is_value {
+            true => translated.push(word),
+            false => translated.extend(named_value(word)),
         }
     }
+    for word in &mut translated {
+        let option = word.split('=').next().unwrap_or_default();
+        let ours = match option {
+            "--destination-type" => "--to",
+            "-p" | "--password" if is_user => "--secret",
+            _ => continue,
+        };
+        *word = word.replacen(option, ours, 1);
+    }
+    verb_first(translated)
+}
+
+/// Returns true if the command declares a user, in which case `--password` is the new user's.
+pub(crate) fn declares_user(words: &[String]) -> bool {
+    let command = verb_at(words).and_then(|at| words.get(at..at + 2));
+    let has = |wanted: &str| command.is_some_and(|pair| pair.iter().any(|word| word == wanted));
+    has("declare") && (has("user") || has("users"))
 }
 
 /// Puts the verb before the kind: `queues list` becomes `list queues`; and drops a kind that a
@@ -246,21 +258,5 @@ mod tests {
             classic("sluicectl status")
         );
         assert_eq!(invoked("sluicectl status"), native("sluicectl status"));
-    }
-
-    #[test]
-    fn the_admin_tool_keeps_its_options() {
-        assert_eq!(
-            invoked("rabbitmqadmin -u bob -p pw -V v1 purge queue --name q"),
-            native("sluicectl -u bob --password pw --vhost v1 purge --name q")
-        );
-        assert_eq!(
-            invoked("rabbitmqadmin --password mine users declare --name bob --password his"),
-            native("sluicectl --password mine declare users --name bob --secret his")
-        );
-        assert_eq!(
-            invoked("rabbitmqadmin -V v declare binding source=x routing_key=a=b"),
-            native("sluicectl --vhost v declare binding --source x --routing-key a=b")
-        );
     }
 }

@@ -11,6 +11,7 @@ mod lists;
 mod members;
 mod node;
 mod objects;
+mod options;
 pub(crate) mod plugins;
 mod policies;
 mod rows;
@@ -58,8 +59,8 @@ pub(crate) fn knows(verb: &str) -> bool {
 
 /// Runs a command of these tools; the first word is the program's name.
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
-    let mut options = words.iter().take_while(|word| word.as_str() != "--");
-    if options.any(|word| matches!(word.as_str(), "--help" | "-h")) {
+    let mut flags = words.iter().take_while(|word| word.as_str() != "--");
+    if flags.any(|word| matches!(word.as_str(), "--help" | "-h")) {
         let verb = verb_at(&words).and_then(|at| words.get(at));
         return help::show(verb.map(String::as_str));
     }
@@ -72,7 +73,12 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
         }
         verb => match find(verb) {
             None => Err(unknown_command(verb)),
-            Some(run) => run(&Shell::new(asked.shared())?, &asked).map_err(in_their_codes),
+            Some(run) => {
+                options::check(&asked)?;
+                let shell = Shell::new(asked.shared()?)?;
+                options::check_node(&shell, &asked)?;
+                run(&shell, &asked).map_err(in_their_codes)
+            }
         },
     }
 }

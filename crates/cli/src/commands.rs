@@ -35,8 +35,8 @@ use crate::failure::Result;
 use crate::shell::Shell;
 
 /// Runs a command of our own grammar.
-pub(crate) fn run(words: Vec<String>) -> Result<()> {
-    let Arguments { shared, command } = parsed(words);
+pub(crate) fn execute(arguments: Arguments) -> Result<()> {
+    let Arguments { shared, command } = arguments;
     // Needs no broker and no file of contexts.
     match &command {
         Command::Completions(completions) => return completions.run(),
@@ -82,7 +82,8 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
     }
 }
 
-fn parsed(words: Vec<String>) -> Arguments {
+/// Parses a command line. Exits after printing the help or a usage error.
+pub(crate) fn parse(words: Vec<String>) -> Arguments {
     Arguments::try_parse_from(words).unwrap_or_else(|error| {
         let code = match error.use_stderr() {
             true => crate::failure::USAGE,

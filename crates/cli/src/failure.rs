@@ -6,6 +6,8 @@ use std::fmt;
 
 use management_api::ClientError;
 
+use crate::output::escape;
+
 /// The command line cannot be used.
 pub(crate) const USAGE: u8 = 64;
 /// What was named is not there, or what was given is wrong.
@@ -25,7 +27,8 @@ pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
 #[derive(Debug)]
 pub(crate) struct Failure {
     what: String,
-    why: Option<String>,
+    /// The causes, one per line.
+    why: Vec<String>,
     next: Option<String>,
     pub(crate) code: u8,
     /// The broker found what it was given invalid.
@@ -36,7 +39,7 @@ impl Failure {
     pub(crate) fn new(code: u8, what: impl Into<String>) -> Self {
         Self {
             what: what.into(),
-            why: None,
+            why: Vec::new(),
             next: None,
             code,
             is_refusal: false,
@@ -48,7 +51,13 @@ impl Failure {
     }
 
     pub(crate) fn why(mut self, why: impl Into<String>) -> Self {
-        self.why = Some(why.into());
+        self.why = vec![why.into()];
+        self
+    }
+
+    /// Gives several causes, each on its own line.
+    pub(crate) fn why_each(mut self, causes: Vec<String>) -> Self {
+        self.why = causes;
         self
     }
 
@@ -61,10 +70,10 @@ impl Failure {
     /// Says before what happened what was tried.
     pub(crate) fn while_doing(mut self, deed: &str) -> Self {
         let what = std::mem::replace(&mut self.what, format!("failed to {deed}"));
-        self.why = Some(match self.why {
-            Some(why) => format!("{what} ({why})"),
-            None => what,
-        });
+        self.why = vec![match self.why.is_empty() {
+            true => what,
+            false => format!("{what} ({})", self.why.join("; ")),
+        }];
         self
     }
 
@@ -75,12 +84,13 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "error: {}", self.what)?;
-        if let Some(why) = &self.why {
-            writeln!(f, "  why:  {why}")?;
+        writeln!(f, "error: {}", escape::line(&self.what))?;
+        for (index, why) in self.why.iter().enumerate() {
+            let label = if index == 0 { "why:" } else { "" };
+            writeln!(f, "  {label:<4}  {}", escape::line(why))?;
         }
         if let Some(next) = &self.next {
-            writeln!(f, "  next: {next}")?;
+            writeln!(f, "  next: {}", escape::line(next))?;
         }
         Ok(())
     }
@@ -111,6 +121,10 @@ impl From<ClientError> for Failure {
 }
 
 fn refused(status: u16, reason: String) -> Failure {
+    // RabbitMQ's validation errors have line breaks of their own, which would be shown escaped.
+    let reason = reason
+        .trim_end()
+        .replace("Validation failed\n\n", "Validation failed: ");
     match status {
         401 if reason.contains("Not_Authorized") || reason.contains("401") => {
             Failure::new(DATA, "login failed: wrong user name or password")
@@ -131,7 +145,11 @@ fn refused(status: u16, reason: String) -> Failure {
             is_refusal: true,
             ..Failure::new(DATA, "the broker rejected the request").why(reason)
         },
-        503 => Failure::new(UNAVAILABLE, "the check failed").why(reason),
+        503 => Failure::new(
+            UNAVAILABLE,
+            "the broker cannot serve the request at present",
+        )
+        .why(reason),
         status => Failure::new(
             SOFTWARE,
             format!("the broker returned HTTP status {status}"),
@@ -178,5 +196,22 @@ mod tests {
         error: failed to purge queue 'a'
           why:  no such queue
         ");
+    }
+
+    #[test]
+    fn status_503_gives_the_reason_of_the_broker() {
+        insta::assert_snapshot!(refused(503, "node 2 is down".into()).to_string(), @r"
+        error: the broker cannot serve the request at present
+          why:  node 2 is down
+        ");
+    }
+
+    #[test]
+    fn a_name_cannot_add_a_line() {
+        let failure = Failure::new(DATA, "a\nb").why("c\x1b").next("d\re");
+        assert_eq!(
+            failure.to_string(),
+            "error: a\\nb\n  why:  c\\u001b\n  next: d\\re\n"
+        );
     }
 }

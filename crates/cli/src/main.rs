@@ -13,6 +13,7 @@ mod failure;
 mod kinds;
 mod output;
 mod progress;
+mod rabbitmqadmin;
 mod shell;
 
 use std::process::ExitCode;
@@ -32,7 +33,8 @@ fn main() -> ExitCode {
 
 fn run() -> Result<(), Failure> {
     match called_as::invocation(std::env::args_os()) {
-        Invocation::Native(arguments) => commands::run(arguments),
+        Invocation::Native(arguments) => commands::execute(commands::parse(arguments)),
+        Invocation::Admin(arguments) => rabbitmqadmin::run(arguments),
         Invocation::Classic(arguments) => classic::run(arguments),
         Invocation::Plugins(arguments) => classic::plugins::run(&arguments),
     }

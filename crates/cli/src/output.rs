@@ -2,6 +2,9 @@
 //!
 //! Works on JSON as the API writes it, so a column is any field by its dotted name.
 
+mod borders;
+pub(crate) mod csv;
+pub(crate) mod escape;
 mod table;
 
 use std::fmt::Write;
@@ -10,7 +13,10 @@ use serde_json::{Map, Value};
 
 use crate::failure::{Failure, Result, SOFTWARE};
 
+pub(crate) use borders::TableStyle;
 pub(crate) use table::Table;
+
+use self::csv::Quoting;
 
 /// Output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -58,19 +64,22 @@ pub(crate) fn rows(
     chosen: bool,
 ) -> Result<String> {
     match format {
-        Format::Table => {
-            let mut table = Table::new(columns.iter().map(|column| column.head.clone()));
-            for row in rows {
-                table.push(columns.iter().map(|column| cell(at(row, &column.field))));
-            }
-            Ok(table.to_string())
-        }
-        Format::Csv => Ok(csv(rows, columns)),
+        Format::Table => Ok(table_of(rows, columns).to_string()),
+        Format::Csv => Ok(csv_rows(rows, columns)),
         Format::Name => Ok(rows.iter().map(|row| cell(at(row, name)) + "\n").collect()),
         Format::Json if chosen => structured(&picked(rows, columns), Format::Json),
         Format::Yaml if chosen => structured(&picked(rows, columns), Format::Yaml),
         Format::Json | Format::Yaml => structured(&Value::Array(rows.to_vec()), format),
     }
+}
+
+/// Returns the rows as a table with a header row.
+pub(crate) fn table_of(rows: &[Value], columns: &[Column]) -> Table {
+    let mut table = Table::new(columns.iter().map(|column| column.head.clone()));
+    for row in rows {
+        table.push(columns.iter().map(|column| cell(at(row, &column.field))));
+    }
+    table
 }
 
 /// Writes one object: a line for each field, or as a program reads it.
@@ -85,7 +94,7 @@ pub(crate) fn object(object: &Value, format: Format) -> Result<String> {
                 .flat_map(Map::keys)
                 .map(|key| Column::new(key, key))
                 .collect();
-            Ok(csv(std::slice::from_ref(object), &columns))
+            Ok(csv_rows(std::slice::from_ref(object), &columns))
         }
         Format::Table => {
             let mut table = Table::headless(2);
@@ -100,12 +109,16 @@ pub(crate) fn object(object: &Value, format: Format) -> Result<String> {
 
 fn structured(value: &Value, format: Format) -> Result<String> {
     let failed = |error: String| Failure::new(SOFTWARE, error);
-    match format {
-        Format::Yaml => serde_yaml::to_string(value).map_err(|error| failed(error.to_string())),
-        _ => serde_json::to_string_pretty(value)
-            .map(|text| text + "\n")
-            .map_err(|error| failed(error.to_string())),
+    if format == Format::Yaml {
+        let yaml = serde_yaml::to_string(value).map_err(|error| failed(error.to_string()))?;
+        // The library leaves bidirectional controls in unquoted strings, where an escape would
+        // change the value. JSON syntax is valid YAML and quotes every string.
+        if escape::lines(&yaml) == yaml {
+            return Ok(yaml);
+        }
     }
+    let json = serde_json::to_string_pretty(value).map_err(|error| failed(error.to_string()))?;
+    Ok(escape::lines(&json) + "\n")
 }
 
 fn picked(rows: &[Value], columns: &[Column]) -> Value {
@@ -119,23 +132,17 @@ fn picked(rows: &[Value], columns: &[Column]) -> Value {
     rows.iter().map(pick).collect()
 }
 
-// rfc 4180
-fn csv(rows: &[Value], columns: &[Column]) -> String {
-    let quoted = |text: String| match text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
-    };
+fn csv_rows(rows: &[Value], columns: &[Column]) -> String {
     let line = |cells: Vec<String>| cells.join(",") + "\n";
-    let mut text = line(
-        columns
-            .iter()
-            .map(|column| quoted(column.field.clone()))
-            .collect(),
-    );
+    let heads = columns
+        .iter()
+        .map(|column| csv::cell(&column.field, None, Quoting::WhenNeeded));
+    let mut text = line(heads.collect());
     for row in rows {
-        let cells = columns
-            .iter()
-            .map(|column| quoted(cell(at(row, &column.field))));
+        let cells = columns.iter().map(|column| {
+            let value = at(row, &column.field);
+            csv::cell(&unescaped(value), value, Quoting::WhenNeeded)
+        });
         text.push_str(&line(cells.collect()));
     }
     text
@@ -149,8 +156,13 @@ pub(crate) fn at<'a>(row: &'a Value, field: &str) -> Option<&'a Value> {
     field.split('.').try_fold(row, |value, key| value.get(key))
 }
 
-/// A value in a cell: texts bare, lists with commas, objects as `key=value`.
+/// Formats a value for people, as one line without control characters.
 pub(crate) fn cell(value: Option<&Value>) -> String {
+    escape::line(&unescaped(value))
+}
+
+/// Formats a value as data: strings as they are, lists with commas, objects as `key=value`.
+pub(crate) fn unescaped(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => String::new(),
         Some(Value::String(text)) => text.clone(),
@@ -158,7 +170,7 @@ pub(crate) fn cell(value: Option<&Value>) -> String {
         Some(Value::Bool(false)) => "no".into(),
         Some(Value::Number(number)) => number.to_string(),
         Some(Value::Array(items)) => {
-            let items: Vec<_> = items.iter().map(|item| cell(Some(item))).collect();
+            let items: Vec<_> = items.iter().map(|item| unescaped(Some(item))).collect();
             items.join(", ")
         }
         Some(Value::Object(fields)) => {
@@ -167,7 +179,7 @@ pub(crate) fn cell(value: Option<&Value>) -> String {
                 let gap = if text.is_empty() { "" } else { " " };
                 let shown = match value {
                     Value::Object(_) => value.to_string(),
-                    plain => cell(Some(plain)),
+                    plain => unescaped(Some(plain)),
                 };
                 // Writing to a string cannot fail.
                 let _ = write!(text, "{gap}{key}={shown}");
@@ -296,5 +308,17 @@ mod tests {
         assert_eq!(duration_ms(900), "900 ms");
         assert_eq!(duration_ms(61_000), "1 min 1 s");
         assert_eq!(duration_ms(90_000_000), "1 d 1 h");
+    }
+
+    #[test]
+    fn a_table_style_draws_its_borders() {
+        let list = [json!({"name": "a", "n": 10}), json!({"name": "b", "n": 2})];
+        let table = table_of(&list, &["name", "n"].map(Column::of_field));
+        assert_eq!(
+            table.styled(TableStyle::Markdown),
+            "| NAME | N  |\n|------|----|\n| a    | 10 |\n| b    | 2  |\n"
+        );
+        assert_eq!(table.styled(TableStyle::Ascii).lines().count(), 7);
+        assert_eq!(table.styled(TableStyle::Borderless), table.to_string());
     }
 }

@@ -2,6 +2,8 @@
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use crate::output::escape;
+
 /// A bar over work whose amount is known.
 pub(crate) fn bar(total: u64, what: &str, quiet: bool) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(Some(total), target(quiet));
@@ -9,7 +11,7 @@ pub(crate) fn bar(total: u64, what: &str, quiet: bool) -> ProgressBar {
     if let Ok(style) = style {
         bar.set_style(style);
     }
-    bar.set_message(what.to_owned());
+    bar.set_message(escape::line(what));
     bar
 }
 
@@ -34,7 +36,7 @@ fn target(quiet: bool) -> ProgressDrawTarget {
 /// A sign that work of unknown length goes on.
 pub(crate) fn waiting(what: &str, quiet: bool) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(None, target(quiet));
-    bar.set_message(what.to_owned());
+    bar.set_message(escape::line(what));
     bar.enable_steady_tick(std::time::Duration::from_millis(100));
     bar
 }

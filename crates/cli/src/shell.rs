@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::io::{self, IsTerminal, Write};
+use std::path::Path;
 use std::time::Duration;
 
 use management_api::{Client, ClientOptions};
@@ -10,10 +11,12 @@ use serde_json::Value;
 use crate::arguments::Shared;
 use crate::contexts::{Context, Contexts, URL_DEFAULT, USER_DEFAULT};
 use crate::failure::{Failure, Result, USAGE};
-use crate::output::{self, Column, Format};
+use crate::output::{self, Column, Format, escape};
 
 /// Longest time for a request when nobody says.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer timeouts, including `infinity`, are shortened to this: one year.
+const TIMEOUT_SECONDS_MAX: f64 = 365.0 * 86_400.0;
 /// The virtual host when nobody says.
 const VHOST_DEFAULT: &str = "/";
 /// The broker's port when only a host is given.
@@ -28,7 +31,8 @@ pub(crate) struct Shell {
     client: OnceCell<Client>,
 }
 
-fn environment(key: &str) -> Option<String> {
+/// Returns an environment variable, unless it is empty.
+pub(crate) fn environment(key: &str) -> Option<String> {
     std::env::var(key).ok().filter(|value| !value.is_empty())
 }
 
@@ -36,6 +40,14 @@ impl Shell {
     /// Options win over the environment, that over the context, that over a container's first user
     /// and the defaults.
     pub(crate) fn new(shared: Shared) -> Result<Self> {
+        if shared
+            .timeout
+            .is_some_and(|seconds| seconds.is_nan() || seconds < 0.0)
+        {
+            return Err(Failure::usage(
+                "--timeout must be a positive number of seconds",
+            ));
+        }
         let contexts = Contexts::load()?;
         let named = shared
             .context
@@ -70,11 +82,27 @@ impl Shell {
     /// A client for what needs no login: the health of a node.
     pub(crate) fn health_client(&self) -> Result<Client> {
         let url = environment("SLUICECTL_HEALTH_URL");
-        Ok(Client::new(ClientOptions {
+        self.new_client(ClientOptions {
             url: url.unwrap_or_else(|| HEALTH_URL_DEFAULT.into()),
             credentials: None,
             ..self.client_options()?
-        })?)
+        })
+    }
+
+    /// Builds a client that presents the client certificate, if there is one.
+    fn new_client(&self, options: ClientOptions) -> Result<Client> {
+        match (&self.shared.tls_cert_file, &self.shared.tls_key_file) {
+            (None, None) => Ok(Client::new(options)?),
+            (Some(chain), Some(key)) => {
+                let client = Client::with_certificate(options, &read(chain)?, &read(key)?);
+                client.map_err(|error| {
+                    Failure::from(error).next("check --tls-cert-file and --tls-key-file")
+                })
+            }
+            _ => Err(Failure::usage(
+                "--tls-cert-file and --tls-key-file must be given together",
+            )),
+        }
     }
 
     fn client_options(&self) -> Result<ClientOptions> {
@@ -96,10 +124,7 @@ impl Shell {
         let ca = shared.ca.clone().or_else(|| self.context.ca.clone());
         let certificates = match ca {
             None => of_the_system(),
-            Some(path) => std::fs::read(&path).map_err(|error| {
-                Failure::new(USAGE, format!("cannot read {}", path.display()))
-                    .why(error.to_string())
-            })?,
+            Some(path) => read(&path)?,
         };
         Ok(ClientOptions {
             url: self.url(),
@@ -120,22 +145,27 @@ impl Shell {
             environment("SLUICECTL_PASSWORD"),
             self.context.user.clone(),
         ];
-        let client = Client::new(options)?;
+        let client = self.new_client(options)?;
         Ok(match first(named) {
             None => client.as_local_operator(),
             Some(_) => client,
         })
     }
 
-    fn url(&self) -> String {
+    /// Returns the URL that `--url`, or `--host` and `--port`, select.
+    pub(crate) fn url_option(&self) -> Option<String> {
         let shared = &self.shared;
-        if shared.host.is_some() || shared.port.is_some() {
-            let host = shared.host.as_deref().unwrap_or("127.0.0.1");
-            let port = shared.port.unwrap_or(PORT_DEFAULT);
-            return format!("http://{host}:{port}");
+        if shared.host.is_none() && shared.port.is_none() {
+            return shared.url.clone();
         }
+        let host = host_in_url(shared.host.as_deref().unwrap_or("127.0.0.1"));
+        let port = shared.port.unwrap_or(PORT_DEFAULT);
+        Some(format!("http://{host}:{port}"))
+    }
+
+    fn url(&self) -> String {
         let of_context = Some(self.context.url.clone()).filter(|url| !url.is_empty());
-        first([shared.url.clone(), environment("SLUICECTL_URL"), of_context])
+        first([self.url_option(), environment("SLUICECTL_URL"), of_context])
             .unwrap_or_else(|| URL_DEFAULT.into())
     }
 
@@ -146,9 +176,9 @@ impl Shell {
     /// Returns the value of `--timeout`, or `default` without one.
     pub(crate) fn timeout_or(&self, default: Duration) -> Duration {
         let seconds = self.shared.timeout.filter(|seconds| *seconds > 0.0);
-        seconds
-            .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
-            .unwrap_or(default)
+        seconds.map_or(default, |seconds| {
+            Duration::from_secs_f64(seconds.min(TIMEOUT_SECONDS_MAX))
+        })
     }
 
     /// The virtual host that was named, if one was.
@@ -197,20 +227,25 @@ impl Shell {
             self.say("no results");
             return Ok(());
         }
-        print(&output::rows(
-            rows,
-            &columns,
-            name,
-            format,
-            self.has_columns(),
-        )?);
+        let text = match (format, self.shared.table_style) {
+            (Format::Table, Some(style)) => output::table_of(rows, &columns).styled(style),
+            _ => output::rows(rows, &columns, name, format, self.has_columns())?,
+        };
+        self.print_formatted(&text);
         Ok(())
     }
 
     /// Writes one object as asked.
     pub(crate) fn object(&self, object: &Value) -> Result<()> {
-        print(&output::object(object, self.format())?);
+        self.print_formatted(&output::object(object, self.format())?);
         Ok(())
+    }
+
+    fn print_formatted(&self, text: &str) {
+        match self.format() {
+            Format::Csv => print_data(text),
+            _ => print(text),
+        }
     }
 
     /// Writes an object for programs, and this text for people.
@@ -227,7 +262,7 @@ impl Shell {
     /// Tells what was done; for people only.
     pub(crate) fn say(&self, what: impl AsRef<str>) {
         if !self.quiet() {
-            eprintln!("{}", what.as_ref());
+            print_error(what.as_ref());
         }
     }
 }
@@ -262,8 +297,43 @@ fn first<const N: usize>(values: [Option<String>; N]) -> Option<String> {
     values.into_iter().flatten().next()
 }
 
-/// Writes to standard output. Nobody who reads it any more is no failure: `sluicectl list | head`.
+fn read(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).map_err(|error| {
+        Failure::new(USAGE, format!("cannot read {}", path.display())).why(error.to_string())
+    })
+}
+
+/// Returns a host as a URL contains it: an IPv6 address is enclosed in brackets.
+pub(crate) fn host_in_url(host: &str) -> String {
+    match host.parse::<std::net::Ipv6Addr>() {
+        Ok(_) => format!("[{host}]"),
+        Err(_) => host.to_owned(),
+    }
+}
+
+/// Writes lines to standard output, with control characters escaped. Line breaks and tabs are
+/// kept, so names in the text must come from [`output::cell`] or [`escape::line`].
 pub(crate) fn print(text: &str) {
+    write_stdout(&escape::lines(text));
+}
+
+/// Writes one line to standard output, whatever it contains.
+pub(crate) fn print_line(line: &str) {
+    write_stdout(&(escape::line(line) + "\n"));
+}
+
+/// Writes one line to standard error, whatever it contains.
+pub(crate) fn print_error(line: &str) {
+    eprintln!("{}", escape::line(line));
+}
+
+/// Writes message bodies or CSV, which must reach a file or a pipe unchanged.
+pub(crate) fn print_data(data: &str) {
+    write_stdout(&escape::on_terminal(data, escape::lines));
+}
+
+/// Exits successfully if the reader has gone, as in `sluicectl list queues | head`.
+fn write_stdout(text: &str) {
     let mut out = io::stdout().lock();
     let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     if written.is_err() {
@@ -279,7 +349,7 @@ pub(crate) fn watch(every: Option<Duration>, mut show: impl FnMut() -> Result<()
     loop {
         if io::stdout().is_terminal() {
             // Up and left, and nothing of the last picture.
-            print("\x1b[H\x1b[2J");
+            write_stdout("\x1b[H\x1b[2J");
         }
         show()?;
         std::thread::sleep(every);

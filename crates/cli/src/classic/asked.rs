@@ -1,12 +1,13 @@
 //! A command line of the older tools: options anywhere, with and without an equals sign.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use crate::arguments::Shared;
 use crate::failure::{Failure, Result, USAGE};
 
 /// Options that stand alone.
-const FLAGS: [&str; 23] = [
+const FLAGS: [&str; 26] = [
     "quiet",
     "silent",
     "no-table-headers",
@@ -30,6 +31,9 @@ const FLAGS: [&str; 23] = [
     "pre-hashed-password",
     "skip-if-unchanged",
     "used",
+    "across-all-vhosts",
+    "experimental",
+    "force",
 ];
 
 /// Short options by their long names.
@@ -115,6 +119,23 @@ impl Asked {
         self.options.get(name).map(String::as_str)
     }
 
+    pub(super) fn option_names(&self) -> impl Iterator<Item = &str> {
+        self.options.keys().map(String::as_str)
+    }
+
+    /// Returns the value of a numeric option, if it is given.
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let Some(value) = self.option(name) else {
+            return Ok(None);
+        };
+        value.parse::<T>().map(Some).map_err(|_| {
+            Failure::new(
+                USAGE,
+                format!("'{value}' is not a valid number for --{name}"),
+            )
+        })
+    }
+
     pub(super) fn has(&self, flag: &str) -> bool {
         self.option(flag).is_some_and(|value| value != "false")
     }
@@ -129,30 +150,39 @@ impl Asked {
             .option("formatter")
             .is_none_or(|format| format == "table");
         if is_for_people && !self.has("quiet") && !self.has("silent") {
-            crate::shell::print(&format!("{text}\n"));
+            crate::shell::print_line(text);
         }
     }
 
     /// Where the broker is, and who asks.
-    pub(super) fn shared(&self) -> Shared {
+    pub(super) fn shared(&self) -> Result<Shared> {
         let text = |name: &str| self.option(name).map(str::to_owned);
-        Shared {
+        // rabbitmq: a timeout of -1 means infinity
+        let timeout = self.number::<f64>("timeout")?;
+        let timeout = timeout.map(|seconds| {
+            if seconds < 0.0 {
+                f64::INFINITY
+            } else {
+                seconds
+            }
+        });
+        Ok(Shared {
             context: text("context"),
             url: text("url"),
             host: text("host"),
-            port: self.option("port").and_then(|port| port.parse().ok()),
+            port: self.number("port")?,
             // Here the option names whose limits are asked for, not who asks.
             user: text("user").filter(|_| self.verb() != "list_user_limits"),
             password: text("password"),
             vhost: text("vhost"),
             ca: text("ca").map(Into::into),
+            tls_cert_file: text("tls-cert-file").map(Into::into),
+            tls_key_file: text("tls-key-file").map(Into::into),
             insecure: self.has("insecure"),
-            timeout: self
-                .option("timeout")
-                .and_then(|seconds| seconds.parse().ok()),
+            timeout,
             quiet: self.has("quiet") || self.has("silent"),
             ..Shared::default()
-        }
+        })
     }
 }
 

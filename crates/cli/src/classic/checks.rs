@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::commands::list::node;
 use crate::failure::{Failure, Result, UNAVAILABLE};
-use crate::shell::{Shell, print};
+use crate::shell::{Shell, print, print_line};
 
 use super::asked::Asked;
 use super::node::{listener_line, listeners};
@@ -117,8 +117,8 @@ fn check_running(shell: &Shell, asked: &Asked) -> Result<()> {
     if may_ask && let Some(why) = check(shell, "is-in-service")? {
         return Err(failed(format!("RabbitMQ is not running on node {node}")).why(why));
     }
-    print(&format!(
-        "RabbitMQ on node {node} is fully booted and running\n"
+    print_line(&format!(
+        "RabbitMQ on node {node} is fully booted and running"
     ));
     Ok(())
 }
@@ -127,8 +127,8 @@ fn check_running(shell: &Shell, asked: &Asked) -> Result<()> {
 fn is_booting(shell: &Shell, asked: &Asked) -> Result<()> {
     let Alive { node, .. } = alive(shell, "live")?;
     asked.banner(&format!("Asking node {node} for its boot status ..."));
-    print(&format!(
-        "RabbitMQ on node {node} is fully booted and running\n"
+    print_line(&format!(
+        "RabbitMQ on node {node} is fully booted and running"
     ));
     Ok(())
 }
@@ -139,12 +139,12 @@ fn check_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
         "Asking node {node} to report any local resource alarms ..."
     ));
     if check(shell, "alarms")?.is_none() {
-        print(&format!(
-            "Node {node} reported no alarms, local or clusterwide\n"
+        print_line(&format!(
+            "Node {node} reported no alarms, local or clusterwide"
         ));
         return Ok(());
     }
-    Err(failed(sentences(&node_alarms(shell)?).join("\n")))
+    Err(failed(sentences(&node_alarms(shell)?).join("; ")))
 }
 
 /// Tells alarms, and is content with any.
@@ -169,8 +169,8 @@ fn alarms(shell: &Shell, asked: &Asked) -> Result<()> {
         return Ok(());
     }
     match alarms.is_empty() {
-        true => print(&format!(
-            "Node {node} reported no alarms, local or clusterwide\n"
+        true => print_line(&format!(
+            "Node {node} reported no alarms, local or clusterwide"
         )),
         false => print(&(sentences(&alarms).join("\n") + "\n")),
     }
@@ -202,9 +202,17 @@ pub(super) fn node_alarms(shell: &Shell) -> Result<Vec<(String, &'static str)>> 
     Ok(alarms)
 }
 
-// rabbitmq: does nothing since 4.0
+// rabbitmq: succeeds during an alarm since 4.3, so a probe that runs it does not restart the node
 fn check_local_alarms(shell: &Shell, _: &Asked) -> Result<()> {
-    print(&format!("Node {} reported no local alarms\n", node(shell)?));
+    let node = node(shell)?;
+    let alarms = node_alarms(shell)?;
+    let local = sentences(alarms.iter().filter(|(name, _)| *name == node));
+    if local.is_empty() {
+        print_line(&format!("Node {node} reported no local alarms"));
+    }
+    for sentence in &local {
+        print_line(sentence);
+    }
     Ok(())
 }
 
@@ -225,8 +233,8 @@ fn check_port_listener(shell: &Shell, asked: &Asked) -> Result<()> {
     let open = listeners(shell)?;
     let ports: Vec<String> = open.iter().map(|open| open["port"].to_string()).collect();
     if ports.iter().any(|open| open == port) {
-        print(&format!(
-            "A listener for port {port} is running on node {node}.\n"
+        print_line(&format!(
+            "A listener for port {port} is running on node {node}."
         ));
         return Ok(());
     }
@@ -251,8 +259,8 @@ fn check_protocol_listener(shell: &Shell, asked: &Asked) -> Result<()> {
     };
     let open = listeners(shell)?;
     if open.iter().any(|open| open["protocol"] == wanted) {
-        print(&format!(
-            "A listener for protocol {protocol} is running on node {node}.\n"
+        print_line(&format!(
+            "A listener for protocol {protocol} is running on node {node}."
         ));
         return Ok(());
     }
@@ -275,7 +283,8 @@ fn check_port_connectivity(shell: &Shell, asked: &Asked) -> Result<()> {
     asked.banner(&format!(
         "Testing TCP connections to all active listeners on node {node} using hostname resolution ..."
     ));
-    let host = host_of(shell.client()?.url()).to_owned();
+    let api_host = host_of(shell.client()?.url());
+    let host = asked.option("address").unwrap_or(api_host).to_owned();
     let mut ports = Vec::new();
     let mut unreached = Vec::new();
     for listener in listeners(shell)? {
@@ -296,8 +305,8 @@ fn check_port_connectivity(shell: &Shell, asked: &Asked) -> Result<()> {
     }
     if unreached.is_empty() {
         let ports = ports.join(", ");
-        print(&format!(
-            "Successfully connected to ports {ports} on node {node}\n"
+        print_line(&format!(
+            "Successfully connected to ports {ports} on node {node}"
         ));
         return Ok(());
     }
@@ -323,7 +332,7 @@ fn check_virtual_hosts(shell: &Shell, asked: &Asked) -> Result<()> {
     ));
     match check(shell, "virtual-hosts")? {
         None => {
-            print(&format!("Node {node} reported all vhosts as running\n"));
+            print_line(&format!("Node {node} reported all vhosts as running"));
             Ok(())
         }
         Some(why) => Err(failed(format!("Some virtual hosts on node {node} are down")).why(why)),
@@ -339,8 +348,8 @@ fn check_certificate_expiration(shell: &Shell, asked: &Asked) -> Result<()> {
     ));
     match check(shell, &format!("certificate-expiration/{within}/{unit}"))? {
         None => {
-            print(&format!(
-                "No certificates will expire before {within} {unit} have passed.\n"
+            print_line(&format!(
+                "No certificates will expire before {within} {unit} have passed."
             ));
             Ok(())
         }
@@ -355,8 +364,8 @@ fn check_if_node_is_quorum_critical(shell: &Shell, asked: &Asked) -> Result<()> 
     ));
     match check(shell, "node-is-quorum-critical")? {
         None => {
-            print(&format!(
-                "Node {node} reported no quorum queues with minimum quorum\n"
+            print_line(&format!(
+                "Node {node} reported no quorum queues with minimum quorum"
             ));
             Ok(())
         }
@@ -411,9 +420,13 @@ fn check_metadata_store(shell: &Shell, asked: &Asked) -> Result<()> {
     asked.banner(&format!(
         "Checking if the metadata store on node {node} is initialized ..."
     ));
-    match check(shell, "metadata-store/initialized")? {
+    let name = match asked.verb().ends_with("data") {
+        true => "metadata-store/initialized/with-data",
+        false => "metadata-store/initialized",
+    };
+    match check(shell, name)? {
         None => {
-            print(&format!("Metadata store on node {node} is initialized\n"));
+            print_line(&format!("Metadata store on node {node} is initialized"));
             Ok(())
         }
         Some(why) => {

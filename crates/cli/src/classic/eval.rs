@@ -34,7 +34,7 @@ pub(super) fn eval(shell: &Shell, asked: &Asked) -> Result<()> {
             Ok(())
         }
         Some(Meant::Password { user, password }) => {
-            print(&match knows_password(shell, &user, password)? {
+            print(&match knows_password(shell, &user, &password)? {
                 true => format!("{{ok,{{user,<<\"{user}\">>,[],[]}}}}\n"),
                 false => format!(
                     "{{refused,<<\"{user}\">>,\"user '~ts' - invalid credentials\",[<<\"{user}\">>]}}\n"

@@ -29,12 +29,12 @@ const TOPICS: &[(&str, &[Entry])] = &[
         &[
             (
                 "list_queues",
-                "[-p VHOST] [--online|--offline] [COLUMN...]",
+                "[-p VHOST] [--online|--offline] [--local] [COLUMN...]",
                 "List queues.",
             ),
             (
                 "list_unresponsive_queues",
-                "[-p VHOST] [COLUMN...]",
+                "[-p VHOST] [--local] [COLUMN...]",
                 "List queues that are down or have crashed.",
             ),
             (
@@ -60,12 +60,12 @@ const TOPICS: &[(&str, &[Entry])] = &[
             ),
             (
                 "export_definitions",
-                "[-p VHOST] [FILE]",
+                "[-p VHOST] [--format json] [FILE]",
                 "Export definitions to a file or standard output.",
             ),
             (
                 "import_definitions",
-                "[-p VHOST] [FILE]",
+                "[-p VHOST] [--format json] [FILE]",
                 "Import definitions from a file or standard input.",
             ),
         ],
@@ -82,8 +82,8 @@ const TOPICS: &[(&str, &[Entry])] = &[
             ),
             (
                 "close_all_connections",
-                "[-p VHOST] [REASON]",
-                "Close all connections, or those in one virtual host.",
+                "[-p VHOST|--global] [--limit N] [--per-connection-delay MS] [REASON]",
+                "Close all connections, or those of one virtual host or node (--global).",
             ),
             (
                 "close_all_user_connections",
@@ -117,18 +117,18 @@ const TOPICS: &[(&str, &[Entry])] = &[
             ),
             (
                 "grow",
-                "NODE all|even",
+                "NODE all|even [--errors-only]",
                 "Add replicas on a node, for all quorum queues or those with an even replica \
                  count.",
             ),
             (
                 "shrink",
-                "NODE",
+                "NODE [--errors-only]",
                 "Remove all quorum queue replicas from a node.",
             ),
             (
                 "rebalance",
-                "",
+                "[all|quorum]",
                 "Spread queue leaders evenly across the nodes.",
             ),
         ],
@@ -138,7 +138,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
         &[
             (
                 "add_user",
-                "USER [PASSWORD]",
+                "USER [PASSWORD] [--pre-hashed-password]",
                 "Create a user. The password defaults to standard input.",
             ),
             ("delete_user", "USER", "Delete a user."),
@@ -350,7 +350,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             (
                 "check_local_alarms",
                 "",
-                "Succeed if the node responds. Use check_alarms to check for alarms.",
+                "Show the node's alarms. As in RabbitMQ 4.3, only check_alarms fails on one.",
             ),
             ("listeners", "", "List listeners."),
             (
@@ -365,7 +365,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             ),
             (
                 "check_port_connectivity",
-                "",
+                "[--address HOST]",
                 "Check that every listener accepts TCP connections.",
             ),
             (
@@ -385,7 +385,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             ),
             (
                 "check_for_quorum_queues_without_an_elected_leader",
-                "[-p VHOST|--all] [PATTERN]",
+                "[-p VHOST|--all|--across-all-vhosts] [PATTERN]",
                 "Fail if a matching quorum queue has no leader.",
             ),
             (
@@ -396,7 +396,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             (
                 "check_if_metadata_store_is_initialized_with_data",
                 "",
-                "Same as check_if_metadata_store_is_initialized.",
+                "Check that the metadata store contains a virtual host.",
             ),
             (
                 "check_if_any_deprecated_features_are_used",
@@ -413,7 +413,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
     (
         "Nodes and cluster",
         &[
-            ("status", "", "Show the node's status."),
+            ("status", "[--unit UNIT]", "Show the node's status."),
             (
                 "cluster_status",
                 "",
@@ -431,7 +431,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             ),
             (
                 "memory_breakdown",
-                "",
+                "[--unit UNIT]",
                 "Show the node's memory use by category.",
             ),
             (
@@ -454,7 +454,11 @@ const TOPICS: &[(&str, &[Entry])] = &[
                 "",
                 "Wait until the node is ready to serve clients.",
             ),
-            ("wait", "", "Same as await_startup."),
+            (
+                "wait",
+                "[PID_FILE|--pid PID]",
+                "Same as await_startup, which needs no process ID.",
+            ),
             (
                 "await_online_nodes",
                 "COUNT",
@@ -498,10 +502,14 @@ const TOPICS: &[(&str, &[Entry])] = &[
                 "Set the disk alarm threshold until the next restart.",
             ),
             ("list_feature_flags", "[COLUMN...]", "List feature flags."),
-            ("enable_feature_flag", "FLAG|all", "Enable a feature flag."),
+            (
+                "enable_feature_flag",
+                "FLAG|all [--opt-in|--experimental]",
+                "Enable a feature flag.",
+            ),
             (
                 "list_deprecated_features",
-                "[COLUMN...]",
+                "[--used] [COLUMN...]",
                 "List deprecated features.",
             ),
             (
@@ -583,6 +591,13 @@ const TOPICS: &[(&str, &[Entry])] = &[
 
 fn entries() -> impl Iterator<Item = Entry> {
     TOPICS.iter().flat_map(|topic| topic.1.iter().copied())
+}
+
+/// Returns a command's arguments, which include every option of its own.
+pub(super) fn arguments(command: &str) -> &'static str {
+    let wanted = command.replace('-', "_");
+    let found = entries().find(|entry| entry.0 == wanted);
+    found.map_or("", |entry| entry.1)
 }
 
 /// Prints the help of one command, or lists all commands if none is given.

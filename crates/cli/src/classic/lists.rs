@@ -8,6 +8,7 @@ use crate::kinds::Kind;
 use crate::shell::Shell;
 
 use super::asked::Asked;
+use super::options::named_node;
 use super::rows::{self, Field};
 use super::{Verb, Verbs};
 
@@ -85,12 +86,22 @@ const QUEUE: &[Field] = &[
     ("vhost", "vhost"),
 ];
 
+/// Returns the queues of the virtual host; with `--local`, only those that the node leads.
+fn fetch_queues(shell: &Shell, asked: &Asked) -> Result<Vec<Value>> {
+    let mut queues = of_vhost(shell, asked, Kind::Queues)?;
+    if asked.has("local") {
+        let node = named_node(shell, asked)?;
+        queues.retain(|queue| queue["node"] == node.as_str());
+    }
+    Ok(queues)
+}
+
 fn list_queues(shell: &Shell, asked: &Asked) -> Result<()> {
     let fields = rows::chosen(asked, QUEUE, &["name", "messages"])?;
     let timeout = shell.timeout().as_secs_f64();
     asked.banner(&format!("Timeout: {timeout:.1} seconds ..."));
     asked.banner(&format!("Listing queues for vhost {} ...", asked.vhost()));
-    let mut queues = of_vhost(shell, asked, Kind::Queues)?;
+    let mut queues = fetch_queues(shell, asked)?;
     let is_offline = |queue: &Value| !matches!(queue["state"].as_str(), Some("running"));
     if asked.has("offline") {
         queues.retain(is_offline);
@@ -107,7 +118,7 @@ fn list_unresponsive_queues(shell: &Shell, asked: &Asked) -> Result<()> {
         "Listing unresponsive queues for vhost {} ...",
         asked.vhost()
     ));
-    let mut queues = of_vhost(shell, asked, Kind::Queues)?;
+    let mut queues = fetch_queues(shell, asked)?;
     queues.retain(|queue| matches!(queue["state"].as_str(), Some("down" | "crashed")));
     rows::show(asked, &queues, &fields)
 }
@@ -280,6 +291,9 @@ fn list_deprecated_features(shell: &Shell, asked: &Asked) -> Result<()> {
     ];
     let fields = rows::chosen(asked, FIELDS, &["name", "deprecation_phase", "state"])?;
     asked.banner("Listing deprecated features ...");
-    let path = api_path(["deprecated-features"]);
+    let path = match asked.has("used") {
+        true => api_path(["deprecated-features", "used"]),
+        false => api_path(["deprecated-features"]),
+    };
     rows::show(asked, &fetch(shell, &path)?, &fields)
 }

@@ -4,7 +4,8 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::commands::delete::is_missing;
-use crate::failure::{DATA, Failure, Result};
+use crate::commands::list;
+use crate::failure::{DATA, Failure, Result, USAGE};
 use crate::shell::Shell;
 
 use super::asked::Asked;
@@ -24,7 +25,10 @@ pub(super) const VERBS: Verbs = &[
 fn quorum_status(shell: &Shell, asked: &Asked) -> Result<()> {
     let [queue] = asked.exactly(["queue"])?;
     let vhost = asked.vhost();
-    asked.banner(&format!("Status of quorum queue {queue} on node ..."));
+    let node = list::node(shell)?;
+    asked.banner(&format!(
+        "Status of quorum queue {queue} on node {node} ..."
+    ));
     match shell
         .client()?
         .get(&api_path(["queues", "quorum", vhost, queue, "status"]))
@@ -91,6 +95,10 @@ fn transfer_leadership(shell: &Shell, asked: &Asked) -> Result<()> {
 
 fn grow(shell: &Shell, asked: &Asked) -> Result<()> {
     let [node, strategy] = asked.exactly(["node", "strategy"])?;
+    if !matches!(strategy, "all" | "even") {
+        let what = format!("unknown strategy '{strategy}'");
+        return Err(Failure::new(USAGE, what).next("grow NODE all|even"));
+    }
     asked.banner(&format!("Growing {strategy} quorum queues on {node}..."));
     let path = api_path(["queues", "quorum", "replicas", "on", node, "grow"]);
     let results = shell
@@ -114,11 +122,18 @@ fn show_results(asked: &Asked, results: &Value) -> Result<()> {
         &("size", "size"),
         &("result", "result"),
     ];
-    let rows = results.as_array().cloned().unwrap_or_default();
+    let mut rows = results.as_array().cloned().unwrap_or_default();
+    if asked.has("errors-only") {
+        rows.retain(|row| row["result"] != "ok");
+    }
     rows::show(asked, &rows, &fields)
 }
 
 fn rebalance(shell: &Shell, asked: &Asked) -> Result<()> {
+    if !matches!(asked.words().as_slice(), [] | ["all" | "quorum"]) {
+        let what = "only the leaders of quorum queues can be rebalanced";
+        return Err(Failure::new(USAGE, what).next("rebalance quorum"));
+    }
     asked.banner("Rebalancing queues ...");
     shell.client()?.post("/api/rebalance/queues", &json!({}))?;
     Ok(())

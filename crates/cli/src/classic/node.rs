@@ -81,8 +81,35 @@ pub(super) fn listeners(shell: &Shell) -> Result<Vec<Value>> {
     })
 }
 
-fn gigabytes(bytes: &Value) -> String {
-    format!("{:.4} gb", bytes.as_f64().unwrap_or_default() / 1e9)
+/// The unit in which sizes are shown.
+#[derive(Clone, Copy, Debug)]
+struct Unit {
+    name: &'static str,
+    bytes: f64,
+}
+
+impl Unit {
+    fn of(asked: &Asked) -> Result<Self> {
+        let unit = asked.option("unit").unwrap_or("gb").to_ascii_lowercase();
+        let (name, bytes) = match unit.as_str() {
+            "bytes" => ("bytes", 1.0),
+            "kb" | "kilobytes" => ("kb", 1e3),
+            "mb" | "megabytes" => ("mb", 1e6),
+            "gb" | "gigabytes" => ("gb", 1e9),
+            "tb" | "terabytes" => ("tb", 1e12),
+            _ => {
+                let failure = Failure::new(USAGE, format!("unknown unit '{unit}'"));
+                return Err(failure.next("use --unit bytes, kb, mb, gb or tb"));
+            }
+        };
+        Ok(Self { name, bytes })
+    }
+
+    fn show(self, bytes: &Value) -> String {
+        let size = bytes.as_f64().unwrap_or_default() / self.bytes;
+        let decimals: usize = if self.name == "bytes" { 0 } else { 4 };
+        format!("{size:.decimals$} {}", self.name)
+    }
 }
 
 fn listed(items: &Value) -> String {
@@ -112,7 +139,13 @@ fn status(shell: &Shell, asked: &Asked) -> Result<()> {
         return Ok(());
     }
     asked.banner(&format!("Status of node {name} ..."));
-    print(&status_text(&overview, &found, &memory["memory"], vhosts));
+    print(&status_text(
+        &overview,
+        &found,
+        &memory["memory"],
+        vhosts,
+        Unit::of(asked)?,
+    ));
     Ok(())
 }
 
@@ -172,7 +205,13 @@ fn listeners_json(overview: &Value, node: &Value) -> Vec<Value> {
         .collect()
 }
 
-fn status_text(overview: &Value, node: &Value, memory: &Value, vhosts: usize) -> String {
+fn status_text(
+    overview: &Value,
+    node: &Value,
+    memory: &Value,
+    vhosts: usize,
+    unit: Unit,
+) -> String {
     let uptime_s = node["uptime"].as_u64().unwrap_or_default() / 1000;
     let field = |key: &str| cell(node.get(key));
     let alarms: Vec<Value> = [
@@ -206,15 +245,15 @@ fn status_text(overview: &Value, node: &Value, memory: &Value, vhosts: usize) ->
     text.push_str(&format!("Alarms\n\n{}\n", listed(&json!(alarms))));
     text.push_str(&format!(
         "Memory\n\nTotal memory used: {}\nCalculation strategy: {}\nMemory high watermark: {}\n\n{}\n",
-        gigabytes(&node["mem_used"]),
+        unit.show(&node["mem_used"]),
         field("mem_calculation_strategy"),
-        gigabytes(&node["mem_limit"]),
-        breakdown(memory),
+        unit.show(&node["mem_limit"]),
+        breakdown(memory, unit),
     ));
     text.push_str(&format!(
         "Free Disk Space\n\nLow free disk space watermark: {}\nFree disk space: {}\n\n",
-        gigabytes(&node["disk_free_limit"]),
-        gigabytes(&node["disk_free"]),
+        unit.show(&node["disk_free_limit"]),
+        unit.show(&node["disk_free"]),
     ));
     let totals = &overview["object_totals"];
     text.push_str(&format!(
@@ -229,7 +268,7 @@ fn status_text(overview: &Value, node: &Value, memory: &Value, vhosts: usize) ->
 }
 
 /// The parts of memory, the largest first.
-fn breakdown(memory: &Value) -> String {
+fn breakdown(memory: &Value, unit: Unit) -> String {
     let mut parts: Vec<(&String, u64)> = memory
         .as_object()
         .into_iter()
@@ -240,7 +279,7 @@ fn breakdown(memory: &Value) -> String {
     let total = parts.iter().map(|(_, bytes)| bytes).sum::<u64>().max(1) as f64;
     let line = |(part, bytes): &(&String, u64)| {
         let share = *bytes as f64 * 100.0 / total;
-        format!("{part}: {} ({share:.2} %)\n", gigabytes(&json!(bytes)))
+        format!("{part}: {} ({share:.2} %)\n", unit.show(&json!(bytes)))
     };
     parts.iter().map(line).collect()
 }
@@ -255,7 +294,7 @@ fn memory_breakdown(shell: &Shell, asked: &Asked) -> Result<()> {
         return Ok(());
     }
     asked.banner(&format!("Reporting memory breakdown on node {node}..."));
-    print(&breakdown(&memory["memory"]));
+    print(&breakdown(&memory["memory"], Unit::of(asked)?));
     Ok(())
 }
 
@@ -488,8 +527,8 @@ fn by_signal(_: &Shell, asked: &Asked) -> Result<()> {
 /// Out of service and back.
 fn act(shell: &Shell, asked: &Asked) -> Result<()> {
     let node = node(shell)?;
-    let verb = asked.verb();
-    asked.banner(&match verb {
+    let verb = asked.verb().replace('-', "_");
+    asked.banner(&match verb.as_str() {
         "drain" => format!("Will put node {node} into maintenance mode. The node will no longer serve any client traffic!"),
         "revive" => format!("Will bring node {node} back from maintenance mode"),
         "suspend_listeners" => format!("Will suspend client connection listeners on node {node} ..."),
@@ -593,7 +632,8 @@ mod tests {
     #[test]
     fn the_largest_part_of_memory_comes_first() {
         let memory = json!({"binary": 25, "code": 75, "strategy": "rss", "total": {"rss": 100}});
-        insta::assert_snapshot!(breakdown(&memory), @r"
+        let unit = Unit::of(&Asked::default()).expect("the default unit");
+        insta::assert_snapshot!(breakdown(&memory, unit), @r"
         code: 0.0000 gb (75.00 %)
         binary: 0.0000 gb (25.00 %)
         ");

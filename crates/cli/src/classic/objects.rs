@@ -1,5 +1,7 @@
 //! Deeds on queues, connections and definitions.
 
+use std::time::Duration;
+
 use management_api::{Client, ClientError, api_path};
 
 use crate::commands::close;
@@ -9,6 +11,7 @@ use crate::failure::{DATA, Failure, Result, USAGE};
 use crate::shell::{Shell, print};
 
 use super::asked::Asked;
+use super::options::named_node;
 use super::{Verb, Verbs};
 
 pub(super) const VERBS: Verbs = &[
@@ -92,10 +95,22 @@ fn unless_missing(closed: Result<(), ClientError>) -> Result<()> {
 }
 
 fn close_all_connections(shell: &Shell, asked: &Asked) -> Result<()> {
-    let vhost = asked.option("vhost");
+    // rabbitmq: --global means every virtual host, on one node
+    let only_node = asked
+        .has("global")
+        .then(|| named_node(shell, asked))
+        .transpose()?;
+    let delay_ms = asked.number::<u64>("per-connection-delay")?;
+    let selection = close::Selection {
+        vhost: asked.option("vhost").filter(|_| only_node.is_none()),
+        node: only_node.as_deref(),
+        // rabbitmq: 0 means no limit
+        limit: asked.number::<usize>("limit")?.filter(|limit| *limit > 0),
+        delay: Duration::from_millis(delay_ms.unwrap_or_default()),
+    };
     let reason = asked.arguments().first().map(String::as_str);
     asked.banner("Closing all connections ...");
-    let closed = close::all(shell, vhost, reason)?;
+    let closed = close::all(shell, &selection, reason)?;
     print(&format!("Closed {closed} connections\n"));
     Ok(())
 }
@@ -108,7 +123,18 @@ fn close_all_user_connections(shell: &Shell, asked: &Asked) -> Result<()> {
     unless_missing(client.delete(&api_path(["connections", "username", user])))
 }
 
+fn require_json(asked: &Asked) -> Result<()> {
+    match asked.option("format") {
+        Some(format) if !format.eq_ignore_ascii_case("json") => {
+            let what = format!("definitions in the format '{format}' are not supported");
+            Err(Failure::new(USAGE, what).next("use --format json"))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn export_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
+    require_json(asked)?;
     let file = asked.arguments().first().map_or("-", String::as_str);
     if file != "-" {
         asked.banner(&format!(
@@ -119,11 +145,12 @@ fn export_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 fn import_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
+    require_json(asked)?;
     let file = asked.arguments().first().map_or("-", String::as_str);
     asked.banner(&format!(
         "Importing definitions in JSON from a file at \"{file}\" ..."
     ));
     definitions::import(shell, file)?;
-    asked.banner("Successfully started definition import. This process is asynchronous and can take some time.\n");
+    asked.banner("Successfully started definition import. This process is asynchronous and can take some time.");
     Ok(())
 }

@@ -3,8 +3,9 @@
 use serde_json::{Map, Value, json};
 
 use crate::failure::{Failure, Result, USAGE};
-use crate::output::{Table, at};
-use crate::shell::print;
+use crate::output::csv::{self, Quoting};
+use crate::output::{Table, at, escape};
+use crate::shell::{print, print_data};
 
 use super::asked::Asked;
 
@@ -40,7 +41,11 @@ pub(super) fn chosen<'a>(
 
 /// Prints rows of these columns.
 pub(super) fn show(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<()> {
-    print(&text(asked, rows, fields)?);
+    let text = text(asked, rows, fields)?;
+    match asked.option("formatter") {
+        Some("csv") => print_data(&text),
+        _ => print(&text),
+    }
     Ok(())
 }
 
@@ -50,7 +55,7 @@ fn text(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<String> {
     let cells = |row: &Value| -> Vec<String> {
         fields
             .iter()
-            .map(|(_, field)| plain(at(row, field)))
+            .map(|(_, field)| escape::line(&plain(at(row, field))))
             .collect()
     };
     Ok(match asked.option("formatter").unwrap_or("table") {
@@ -59,10 +64,13 @@ fn text(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<String> {
             .map(|row| row.to_string() + "\n")
             .collect(),
         "csv" => {
-            let quoted = |cell: String| format!("\"{}\"", cell.replace('"', "\"\""));
+            let quoted = |cell: String| csv::cell(&cell, None, Quoting::Always);
             let mut lines = vec![heads().map(quoted).collect::<Vec<_>>().join(",")];
             lines.extend(rows.iter().map(|row| {
-                let cells = cells(row).into_iter().map(quoted);
+                let cells = fields.iter().map(|(_, field)| {
+                    let value = at(row, field);
+                    csv::cell(&plain(value), value, Quoting::Always)
+                });
                 cells.collect::<Vec<_>>().join(",")
             }));
             lines.join("\n") + "\n"

@@ -1,10 +1,12 @@
 //! Users and what they may do.
 
-use management_api::{Client, ClientError, ClientOptions, api_path, encoded};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use management_api::{Client, ClientError, api_path, encoded};
 use serde_json::{Map, Value, json};
 
 use crate::commands::delete::is_missing;
-use crate::failure::{DATA, Failure, NO_USER, Result, SOFTWARE};
+use crate::failure::{DATA, Failure, NO_USER, Result, SOFTWARE, USAGE};
 use crate::shell::{Shell, print};
 
 use super::asked::Asked;
@@ -85,6 +87,16 @@ fn user_and_password(asked: &Asked) -> Result<(&str, String)> {
 
 fn add_user(shell: &Shell, asked: &Asked) -> Result<()> {
     let (user, password) = user_and_password(asked)?;
+    let body = match asked.has("pre-hashed-password") {
+        false => json!({"password": password, "tags": ""}),
+        true if BASE64_STANDARD.decode(&password).is_ok() => {
+            json!({"password_hash": password, "tags": ""})
+        }
+        true => {
+            let what = "Could not Base64 decode provided password hash value";
+            return Err(Failure::new(USAGE, what).next("hash_password PASSWORD"));
+        }
+    };
     asked.banner(&format!("Adding user \"{user}\" ..."));
     let client = shell.client()?;
     if find(client, user)?.is_some() {
@@ -93,10 +105,7 @@ fn add_user(shell: &Shell, asked: &Asked) -> Result<()> {
                 .next(format!("change_password {user} PASSWORD")),
         );
     }
-    client.put(
-        &api_path(["users", user]),
-        &json!({"password": password, "tags": ""}),
-    )?;
+    client.put(&api_path(["users", user]), &body)?;
     asked.banner(
         "Done. Don't forget to grant the user permissions to some virtual hosts! \
          See 'sluicectl declare permissions --help' to learn more.",
@@ -154,7 +163,7 @@ fn set_user_tags(shell: &Shell, asked: &Asked) -> Result<()> {
 fn authenticate_user(shell: &Shell, asked: &Asked) -> Result<()> {
     let (user, password) = user_and_password(asked)?;
     asked.banner(&format!("Authenticating user \"{user}\" ..."));
-    if !knows_password(shell, user, password)? {
+    if !knows_password(shell, user, &password)? {
         let what = format!("Error: failed to authenticate user \"{user}\"");
         return Err(Failure::new(DATA, what).why(format!("user '{user}' - invalid credentials")));
     }
@@ -163,15 +172,9 @@ fn authenticate_user(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 /// Whether the broker would let the user in with this password.
-pub(super) fn knows_password(shell: &Shell, user: &str, password: String) -> Result<bool> {
-    let options = ClientOptions {
-        url: shell.client()?.url().to_owned(),
-        credentials: Some((user.to_owned(), password)),
-        timeout: Some(shell.timeout()),
-        certificates: Vec::new(),
-        insecure: true,
-    };
-    match Client::new(options)?.get("/api/whoami") {
+pub(super) fn knows_password(shell: &Shell, user: &str, password: &str) -> Result<bool> {
+    let client = shell.client()?.clone().with_credentials(user, password);
+    match client.get("/api/whoami") {
         Ok(_) => Ok(true),
         // Known, but without the tag of the HTTP API: the password was right.
         Err(ClientError::Refused { ref error, .. }) if error == "not_authorised" => Ok(true),

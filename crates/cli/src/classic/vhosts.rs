@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::commands::delete::is_missing;
 use crate::failure::{DATA, Failure, Result};
-use crate::shell::{Shell, print};
+use crate::shell::{Shell, print, print_line};
 
 use super::asked::Asked;
 use super::limits;
@@ -173,7 +173,7 @@ fn restart_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!("Trying to restart vhost '{vhost}' ..."));
     existing(shell, vhost)?;
-    print(&format!("Vhost '{vhost}' is running\n"));
+    print_line(&format!("Vhost '{vhost}' is running"));
     Ok(())
 }
 
@@ -185,7 +185,7 @@ fn trace_on(shell: &Shell, asked: &Asked) -> Result<()> {
         vhost,
         Map::from_iter([("tracing".to_owned(), json!(true))]),
     )?;
-    print(&format!("Trace enabled for vhost {vhost}\n"));
+    print_line(&format!("Trace enabled for vhost {vhost}"));
     Ok(())
 }
 
@@ -197,7 +197,7 @@ fn trace_off(shell: &Shell, asked: &Asked) -> Result<()> {
         vhost,
         Map::from_iter([("tracing".to_owned(), json!(false))]),
     )?;
-    print(&format!("Trace disabled for vhost {vhost}\n"));
+    print_line(&format!("Trace disabled for vhost {vhost}"));
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! Closing connections.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use management_api::{Client, api_path, encoded};
 use serde_json::Value;
@@ -70,7 +72,11 @@ impl Close {
                 shell.say(format!("connections of user '{user}': closed"));
             }
             Self::All { why } => {
-                let closed = all(shell, shell.vhost_named(), why.reason.as_deref())?;
+                let selection = Selection {
+                    vhost: shell.vhost_named(),
+                    ..Selection::default()
+                };
+                let closed = all(shell, &selection, why.reason.as_deref())?;
                 shell.say(format!("{} closed", count_of(closed, "connections")));
             }
         }
@@ -78,18 +84,38 @@ impl Close {
     }
 }
 
-/// Closes all connections, or those of a virtual host; answers how many.
-pub(crate) fn all(shell: &Shell, vhost: Option<&str>, reason: Option<&str>) -> Result<u64> {
+/// Which connections to close, and how quickly. The default is all of them at once.
+#[derive(Debug, Default)]
+pub(crate) struct Selection<'a> {
+    pub(crate) vhost: Option<&'a str>,
+    pub(crate) node: Option<&'a str>,
+    /// The maximum number of connections.
+    pub(crate) limit: Option<usize>,
+    /// The pause between two connections.
+    pub(crate) delay: Duration,
+}
+
+/// Closes the selected connections and returns their number.
+pub(crate) fn all(shell: &Shell, selection: &Selection<'_>, reason: Option<&str>) -> Result<u64> {
     let client = client(shell, reason)?;
-    let list = match vhost {
+    let list = match selection.vhost {
         Some(vhost) => api_path(["vhosts", vhost, "connections"]),
         None => "/api/connections".to_owned(),
     };
     let list = client.get(&list)?;
     let rows: &[Value] = list.as_array().map(Vec::as_slice).unwrap_or_default();
-    let bar = progress::bar(rows.len() as u64, "closed", shell.quiet());
+    let names: Vec<&str> = rows
+        .iter()
+        .filter(|row| selection.node.is_none_or(|node| row["node"] == node))
+        .filter_map(|row| row["name"].as_str())
+        .take(selection.limit.unwrap_or(usize::MAX))
+        .collect();
+    let bar = progress::bar(names.len() as u64, "closed", shell.quiet());
     let mut closed = 0;
-    for name in rows.iter().filter_map(|row| row["name"].as_str()) {
+    for name in names {
+        if closed > 0 {
+            std::thread::sleep(selection.delay);
+        }
         match client.delete(&format!("/api/connections/{}", encoded(name))) {
             Ok(()) => closed += 1,
             // It went by itself.

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use crate::contexts::{Context, Contexts, URL_DEFAULT};
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::shell::Shell;
 
 use super::declare::read_secret;
@@ -55,13 +55,17 @@ impl ContextCommand {
                 secret,
             } => {
                 let shared = shell.shared();
+                if shared.insecure
+                    || shared.tls_cert_file.is_some()
+                    || shared.tls_key_file.is_some()
+                {
+                    let what = "a context cannot store --insecure or a client certificate";
+                    return Err(Failure::usage(what).next("give these options with each command"));
+                }
+                let url = at.clone().or_else(|| shell.url_option());
                 let secret = secret.as_ref().or(shared.password.as_ref());
                 let context = Context {
-                    url: at
-                        .as_ref()
-                        .or(shared.url.as_ref())
-                        .map_or(URL_DEFAULT, |url| url)
-                        .to_owned(),
+                    url: url.unwrap_or_else(|| URL_DEFAULT.to_owned()),
                     user: login.clone().or(shared.user.clone()),
                     password: secret.map(|secret| read_secret(secret)).transpose()?,
                     vhost: shared.vhost.clone(),

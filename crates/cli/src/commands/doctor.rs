@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::failure::Result;
-use crate::output::{Format, bytes, count_of};
+use crate::output::{Format, bytes, count_of, escape};
 use crate::shell::{Shell, print};
 
 /// Check the broker for problems and list them, most severe first.
@@ -41,6 +41,8 @@ struct Risk {
 
 /// Queues that are looked at in detail: those with most messages ready.
 const QUEUES_SEEN: usize = 100;
+/// The widest recommended mode of the data directory.
+const DATA_DIR_MODE_MAX: u32 = 0o750;
 /// A resource is short when less than this share of it is left.
 const SHORT: f64 = 0.2;
 
@@ -57,6 +59,7 @@ impl Doctor {
             queues: get(&queues)["items"].take(),
             users: get("/api/users"),
             policies: get("/api/policies"),
+            parameters: get("/api/parameters"),
             whoami: get("/api/whoami"),
         };
         let mut risks = seen.risks();
@@ -87,8 +90,8 @@ fn text(risks: &[Risk]) -> String {
         format!(
             "{}  {}\n      {}\n",
             risk.grade.word(),
-            risk.what,
-            risk.next
+            escape::line(&risk.what),
+            escape::line(&risk.next)
         )
     };
     risks.iter().map(line).collect()
@@ -102,6 +105,7 @@ struct Seen {
     queues: Value,
     users: Value,
     policies: Value,
+    parameters: Value,
     whoami: Value,
 }
 
@@ -114,6 +118,11 @@ impl Seen {
         };
         for node in items(&self.nodes) {
             of_node(node, &mut add);
+            of_data_dir(node, &mut add);
+            of_configuration(node, &mut add);
+        }
+        for parameter in items(&self.parameters) {
+            of_parameter(parameter, &mut add);
         }
         if items(&self.nodes).count() == 1 {
             let what = "there is only one node: if it fails, the service is unavailable";
@@ -243,10 +252,79 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
     }
 }
 
+/// Quotes a word for a command that the reader may paste into a shell.
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+fn of_data_dir(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+    let mode = node["data_dir_mode"].as_str().unwrap_or_default();
+    let Ok(mode) = u32::from_str_radix(mode, 8) else {
+        return;
+    };
+    if mode & 0o777 & !DATA_DIR_MODE_MAX == 0 {
+        return;
+    }
+    let name = node["name"].as_str().unwrap_or_default();
+    let what = format!(
+        "the data directory of node {name} has mode {mode:04o}, which is wider than \
+         {DATA_DIR_MODE_MAX:04o}: other users may have access to messages and password hashes"
+    );
+    let directory = node["db_dir"]
+        .as_str()
+        .map_or_else(|| "DATA_DIR".to_owned(), quoted);
+    let next = format!("chmod {:04o} {directory}", mode & DATA_DIR_MODE_MAX);
+    add(Grade::Soon, what, &next);
+}
+
+fn of_configuration(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+    let name = node["name"].as_str().unwrap_or_default();
+    for finding in items(&node["configuration_findings"]) {
+        let (grade, severity) = match finding["severity"].as_str() {
+            Some("error") => (Grade::Now, "error"),
+            _ => (Grade::Soon, "warning"),
+        };
+        let text = finding["text"].as_str().unwrap_or_default();
+        let what = format!("configuration {severity} on node {name}: {text}");
+        add(
+            grade,
+            what,
+            "correct the configuration, then run sluicemq check-config",
+        );
+    }
+}
+
+/// Reports shovels and federation upstreams. Their values are not shown: they contain passwords.
+fn of_parameter(parameter: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+    let component = parameter["component"].as_str().unwrap_or_default();
+    let (kind, feature) = match component {
+        "shovel" => ("shovel", "shovels"),
+        "federation-upstream" => ("federation upstream", "federation"),
+        "federation-upstream-set" => ("federation upstream set", "federation"),
+        _ => return,
+    };
+    let name = parameter["name"].as_str().unwrap_or_default();
+    let vhost = parameter["vhost"].as_str().unwrap_or_default();
+    let what = format!(
+        "{kind} '{name}' in vhost '{vhost}' is stored but does not run: this release does not \
+         support {feature}"
+    );
+    let next = format!(
+        "move its messages by other means, then: sluicectl delete parameter {component} {} --vhost {}",
+        quoted(name),
+        quoted(vhost)
+    );
+    add(Grade::Now, what, &next);
+}
+
 fn of_queue(queue: &Value, add: &mut impl FnMut(Grade, String, &str)) {
     let name = queue["name"].as_str().unwrap_or_default();
     let vhost = queue["vhost"].as_str().unwrap_or_default();
-    let why = format!("sluicectl queue why '{name}' --vhost '{vhost}'");
+    let why = format!(
+        "sluicectl queue why {} --vhost {}",
+        quoted(name),
+        quoted(vhost)
+    );
     let ready = number(queue, "messages_ready");
     match queue["state"].as_str() {
         Some("down" | "crashed" | "minority" | "stopped") => {
@@ -324,5 +402,61 @@ mod tests {
             ..Seen::default()
         };
         assert_eq!(text(&seen.risks()), "no risks found\n");
+    }
+
+    fn report(node: Value, parameters: Value) -> String {
+        let seen = Seen {
+            nodes: json!([node, {"name": "b"}]),
+            policies: json!([{"name": "p"}]),
+            parameters,
+            ..Seen::default()
+        };
+        text(&seen.risks())
+    }
+
+    #[test]
+    fn a_wide_data_directory_is_reported_with_the_command_that_narrows_it() {
+        let with_mode = |mode: &str| {
+            let node = json!({"name": "a", "db_dir": "/it's here", "data_dir_mode": mode});
+            report(node, Value::Null)
+        };
+        for mode in ["0750", "0700", "2750"] {
+            assert_eq!(with_mode(mode), "no risks found\n");
+        }
+        for (mode, narrowed) in [("0755", "0750"), ("0770", "0750"), ("0705", "0700")] {
+            let shown = with_mode(mode);
+            assert!(shown.contains(&format!("has mode {mode}")), "{shown}");
+            let command = format!(r"chmod {narrowed} '/it'\''s here'");
+            assert!(shown.contains(&command), "{shown}");
+        }
+    }
+
+    #[test]
+    fn configuration_findings_keep_their_severity() {
+        let node = json!({"name": "a", "configuration_findings": [
+            {"severity": "error", "text": "one"},
+            {"severity": "warning", "text": "two"},
+        ]});
+        let shown = report(node, Value::Null);
+        assert!(shown.contains("NOW   configuration error on node a: one\n"));
+        assert!(shown.contains("SOON  configuration warning on node a: two\n"));
+    }
+
+    #[test]
+    fn shovels_and_federation_are_reported_by_name() {
+        let components = [
+            "shovel",
+            "federation-upstream",
+            "federation-upstream-set",
+            "vhost-limits",
+        ];
+        let parameters = components.map(|component| {
+            json!({"component": component, "vhost": "/", "name": "x\ny", "value": "secret"})
+        });
+        let shown = report(json!({"name": "a"}), json!(parameters));
+        let finding = r"'x\ny' in vhost '/' is stored but does not run";
+        assert_eq!(shown.matches(finding).count(), 3, "{shown}");
+        assert_eq!(shown.lines().count(), 6, "{shown}");
+        assert!(!shown.contains("secret"), "{shown}");
     }
 }

@@ -57,7 +57,10 @@ impl List {
             _ => String::new(),
         };
         let path = self.kind.path(shell.vhost_named(), &node);
-        let is_page = self.kind.is_paged() && (self.limit.is_some() || self.name.is_some());
+        let fits_page = self
+            .limit
+            .map_or(self.name.is_some(), |limit| limit <= PAGE_MAX);
+        let is_page = self.kind.is_paged() && fits_page;
         let mut rows = match client.get(&self.with_query(shell, path, is_page))? {
             Value::Array(rows) => rows,
             mut object => {

@@ -11,8 +11,8 @@ use serde_json::{Map, Value, json};
 use crate::arguments::{json_object, key_value};
 use crate::failure::{DATA, Failure, Result};
 use crate::kinds::exchange_in_path;
-use crate::output::{Format, cell, count_of};
-use crate::shell::{Shell, print};
+use crate::output::{Format, cell, count_of, escape, unescaped};
+use crate::shell::{Shell, print_data};
 
 /// Publish a message.
 #[derive(Args, Debug)]
@@ -304,6 +304,12 @@ impl Peek {
 }
 
 fn show_messages(shell: &Shell, messages: &[Value]) -> Result<()> {
+    if shell.format() == Format::Name {
+        for message in messages {
+            print_data(&(unescaped(message.get("payload")) + "\n"));
+        }
+        return Ok(());
+    }
     if shell.format() != Format::Table || shell.has_columns() {
         return shell.rows(messages, &[("PAYLOAD", "payload")], "payload");
     }
@@ -311,7 +317,7 @@ fn show_messages(shell: &Shell, messages: &[Value]) -> Result<()> {
         shell.say("the queue is empty");
     }
     for message in messages {
-        print(&text(message));
+        print_data(&text(message));
     }
     Ok(())
 }
@@ -332,12 +338,12 @@ fn text(message: &Value) -> String {
     if let Some(properties) = message["properties"].as_object() {
         let shown = properties
             .iter()
-            .map(|(name, value)| format!("  {name}: {}", cell(Some(value))));
+            .map(|(name, value)| format!("  {}: {}", escape::line(name), cell(Some(value))));
         lines.extend(shown);
     }
     lines.push(match field("payload_encoding").as_str() {
         "base64" => format!("(base64) {}", field("payload")),
-        _ => field("payload"),
+        _ => unescaped(message.get("payload")),
     });
     lines.join("\n") + "\n\n"
 }

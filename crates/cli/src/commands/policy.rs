@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::queue::About;
 use crate::failure::{DATA, Failure, Result};
-use crate::output::{cell, count_of};
+use crate::output::{cell, count_of, escape, unescaped};
 use crate::shell::{Shell, print};
 
 /// Check, compare and apply policy files.
@@ -81,7 +81,7 @@ impl Key {
             USER => "policy",
             _ => "operator policy",
         };
-        format!("{kind} {} in vhost {}", self.name, self.vhost)
+        escape::line(&format!("{kind} {} in vhost {}", self.name, self.vhost))
     }
 }
 
@@ -93,7 +93,7 @@ fn read(file: &Path) -> Result<Wanted> {
     let files = settings::load_policies(file).map_err(|error| {
         let faults: Vec<String> = error.faults.iter().map(ToString::to_string).collect();
         Failure::new(DATA, format!("{} is not valid", file.display()))
-            .why(faults.join("\n        "))
+            .why_each(faults)
             .next("see config/policies.yaml for all supported keys")
     })?;
     Ok(Wanted::new(
@@ -115,14 +115,14 @@ impl Wanted {
                 let policy = &held["policy"];
                 let key = Key {
                     list,
-                    vhost: cell(held.get("vhost")),
-                    name: cell(policy.get("name")),
+                    vhost: unescaped(held.get("vhost")),
+                    name: unescaped(policy.get("name")),
                 };
                 (key, content(policy))
             })
             .collect();
         let of_defaults = items(&defaults);
-        let of_defaults = of_defaults.iter().map(|held| cell(held.get("vhost")));
+        let of_defaults = of_defaults.iter().map(|held| unescaped(held.get("vhost")));
         let vhosts = by_key.keys().map(|key| key.vhost.clone());
         Self {
             vhosts: vhosts.chain(of_defaults).collect(),
@@ -236,7 +236,7 @@ fn fields_that_differ(from: &Value, to: &Value) -> Vec<(String, String, String)>
 fn shown(value: &Value) -> String {
     match value {
         Value::Null => "none".into(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => escape::line(text),
         other => other.to_string(),
     }
 }
@@ -294,8 +294,8 @@ fn on_broker(shell: &Shell) -> Result<BTreeMap<Key, (Value, bool)>> {
         for policy in policies.as_array().into_iter().flatten() {
             let key = Key {
                 list,
-                vhost: cell(policy.get("vhost")),
-                name: cell(policy.get("name")),
+                vhost: unescaped(policy.get("vhost")),
+                name: unescaped(policy.get("name")),
             };
             found.insert(key, (content(policy), policy["origin"] == "file"));
         }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::Named;
 use crate::failure::{Failure, Result};
-use crate::output::{Table, cell, duration_ms};
+use crate::output::{Table, cell, duration_ms, escape};
 use crate::shell::Shell;
 
 /// Diagnose a queue.
@@ -65,9 +65,9 @@ impl About {
 
 fn why_text(name: &str, why: &Value) -> String {
     let field = |key: &str| cell(why.get(key));
-    let mut text = format!("{name}: {}\n", field("text"));
+    let mut text = format!("{}: {}\n", escape::line(name), field("text"));
     if let Some(next) = why["next"].as_str() {
-        text.push_str(&format!("  next: {next}\n"));
+        text.push_str(&format!("  next: {}\n", escape::line(next)));
     }
     let mut table = Table::headless(2);
     for (key, value) in why["figures"].as_object().into_iter().flatten() {

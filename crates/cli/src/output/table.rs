@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use super::borders::{Line, TableStyle};
+use super::escape;
+
 /// A table being filled.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -33,9 +36,45 @@ impl Table {
     }
 
     pub(crate) fn push(&mut self, cells: impl IntoIterator<Item = impl Into<String>>) {
-        let one_line = |cell: String| cell.replace(['\n', '\r', '\t'], " ");
+        let one_line = |cell: String| escape::line(&cell);
         let cells = cells.into_iter().map(Into::into).map(one_line);
         self.rows.push(cells.collect());
+    }
+
+    /// Returns the table with the borders of a style.
+    pub(crate) fn styled(&self, style: TableStyle) -> String {
+        let Some(borders) = style.borders() else {
+            return self.to_string();
+        };
+        let widths = self.widths();
+        let draw = |[left, fill, separator, right]: Line, row: &[String]| {
+            let cells = widths.iter().enumerate().map(|(column, width)| {
+                let cell = Self::cell(row, column);
+                let padding = fill.repeat(width - cell.chars().count() + 1);
+                format!("{fill}{cell}{padding}")
+            });
+            let cells = cells.collect::<Vec<_>>().join(separator);
+            format!("{left}{cells}{right}\n")
+        };
+        let rule = |line: Option<Line>| line.map(|line| draw(line, &[])).unwrap_or_default();
+        let mut text = rule(borders.top);
+        if let Some(heads) = &self.heads {
+            text.push_str(&draw(borders.row, heads));
+            text.push_str(&rule(Some(borders.below_head)));
+        }
+        let rows: Vec<String> = self.rows.iter().map(|row| draw(borders.row, row)).collect();
+        text.push_str(&rows.join(rule(borders.between_rows).as_str()));
+        text.push_str(&rule(borders.bottom));
+        text
+    }
+
+    fn widths(&self) -> Vec<usize> {
+        let width = |column: usize| {
+            let lines = self.heads.iter().chain(&self.rows);
+            let widths = lines.map(|row| Self::cell(row, column).chars().count());
+            widths.max().unwrap_or_default()
+        };
+        (0..self.columns).map(width).collect()
     }
 
     fn cell(row: &[String], column: usize) -> &str {
@@ -61,15 +100,9 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines = || self.heads.iter().chain(&self.rows);
-        let widths: Vec<usize> = (0..self.columns)
-            .map(|column| {
-                let of = |row: &Vec<String>| Self::cell(row, column).chars().count();
-                lines().map(of).max().unwrap_or_default()
-            })
-            .collect();
+        let widths = self.widths();
         let numeric: Vec<bool> = (0..self.columns).map(|c| self.is_numeric(c)).collect();
-        for row in lines() {
+        for row in self.heads.iter().chain(&self.rows) {
             let mut line = String::new();
             for (column, (width, numeric)) in widths.iter().zip(&numeric).enumerate() {
                 let cell = Self::cell(row, column);

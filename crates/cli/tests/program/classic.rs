@@ -217,6 +217,7 @@ fn under_another_tools_name_it_speaks_that_tools_language() {
     let run = |program: &std::path::Path, words: &[&str]| {
         let mut command = std::process::Command::new(program);
         command
+            .env_clear()
             .env("SLUICECTL_URL", &url)
             .env("SLUICECTL_CONFIG", stage.folder().join("c.yaml"));
         Ran::of(command.args(words).output().expect("the program"))
@@ -301,4 +302,80 @@ fn clients_are_told_why_the_operator_closes_their_connection() {
     );
     let without = told(&["close_connection", name, ""]);
     assert_eq!(without, "Closed via management plugin");
+}
+
+#[test]
+fn a_pre_hashed_password_is_stored_as_the_hash() {
+    let stage = Stage::set();
+    let hash = stage.run("hash_password -q pw").ok();
+    let hash = hash.trim_end();
+    stage
+        .run_words(&["add_user", "bob", hash, "--pre-hashed-password"])
+        .ok();
+    stage.run("authenticate_user bob pw").ok();
+    stage
+        .run_words(&["authenticate_user", "bob", hash])
+        .fails_with(65);
+    stage
+        .run("add_user eve !!! --pre-hashed-password")
+        .fails_with(64);
+}
+
+#[test]
+fn close_all_connections_stops_at_the_limit() {
+    let stage = Stage::set();
+    let _sessions = [40_001, 40_002, 40_003].map(|port| stage.connect(port));
+    while stage.run("list_connections -s name").ok().lines().count() < 3 {}
+    stage
+        .run("close_all_connections --limit many x")
+        .fails_with(64);
+    let closed = stage
+        .run("close_all_connections -q --global --limit 2 x")
+        .ok();
+    assert_eq!(closed, "Closed 2 connections\n");
+}
+
+#[test]
+fn quorum_status_names_the_node() {
+    let stage = Stage::set();
+    stage.run("declare queue q --type quorum").ok();
+    let shown = stage.run("quorum_status q").ok();
+    assert!(shown.contains("q on node rabbit@test ..."), "{shown}");
+}
+
+#[test]
+fn check_local_alarms_reports_an_alarm() {
+    let stage = Stage::set();
+    stage.run("set_vm_memory_high_watermark 0").ok();
+    let shown = stage.run("check_local_alarms").ok();
+    assert!(
+        shown.contains("Memory alarm on node rabbit@test"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn an_option_is_applied_or_refused() {
+    let stage = Stage::set();
+    stage.run("declare queue q").ok();
+    for line in [
+        "delete_queue q --dry-run",
+        "delete_queue q --if-emtpy yes",
+        "delete_queue q --timeout soon",
+        "export_definitions --format erlang",
+        "rebalance classic",
+        "memory_breakdown --unit apples",
+    ] {
+        stage.run(line).fails_with(64);
+    }
+    assert_eq!(
+        stage.run("list_queues -s --local -n rabbit name").ok(),
+        "q\n"
+    );
+    assert!(
+        stage
+            .run("memory_breakdown --unit MB")
+            .ok()
+            .contains(" mb ")
+    );
 }

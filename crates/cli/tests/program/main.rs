@@ -2,7 +2,9 @@
 
 mod classic;
 mod contexts;
+mod escaping;
 mod local_access;
 mod native;
 mod policies;
+mod rabbitmqadmin;
 mod stage;

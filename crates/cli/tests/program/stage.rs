@@ -26,6 +26,8 @@ pub(crate) struct Stage {
     pub(crate) api: SocketAddr,
     pub(crate) metrics: SocketAddr,
     broker: Broker,
+    management: Management,
+    shutdown: CancellationToken,
     dir: TempDir,
     _shutdown: DropGuard,
     runtime: Runtime,
@@ -51,11 +53,14 @@ impl Stage {
         let runtime = Runtime::new().expect("a runtime");
         let dir = tempfile::tempdir().expect("a folder");
         let shutdown = CancellationToken::new();
-        let (broker, api, metrics) = runtime.block_on(serve(dir.path(), shutdown.clone()));
+        let (broker, management, api, metrics) =
+            runtime.block_on(serve(dir.path(), shutdown.clone()));
         Self {
             api,
             metrics,
             broker,
+            management,
+            shutdown: shutdown.clone(),
             dir,
             _shutdown: shutdown.drop_guard(),
             runtime,
@@ -64,6 +69,20 @@ impl Stage {
 
     pub(crate) fn folder(&self) -> &Path {
         self.dir.path()
+    }
+
+    /// Also serves the HTTP API over TLS, and returns the port.
+    pub(crate) fn listen_tls(&self, options: &tls::TlsOptions) -> u16 {
+        let _runtime = self.runtime.enter();
+        let acceptor = tls::TlsAcceptor::load(options).expect("valid certificates");
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        let server = self
+            .management
+            .bind_api_tls(any_port, acceptor)
+            .expect("a port");
+        let port = server.local_addr().expect("an address").port();
+        tokio::spawn(server.serve(self.shutdown.clone()));
+        port
     }
 
     /// Counts the failed logins over HTTP, asking as the operator.
@@ -140,7 +159,10 @@ impl Outbox for Nowhere {
     }
 }
 
-async fn serve(dir: &Path, shutdown: CancellationToken) -> (Broker, SocketAddr, SocketAddr) {
+async fn serve(
+    dir: &Path,
+    shutdown: CancellationToken,
+) -> (Broker, Management, SocketAddr, SocketAddr) {
     let broker = Broker::open(BrokerOptions::new(dir.join("data")))
         .await
         .expect("a broker");
@@ -167,7 +189,7 @@ async fn serve(dir: &Path, shutdown: CancellationToken) -> (Broker, SocketAddr, 
     ]);
     tokio::spawn(server.serve(shutdown.clone()));
     tokio::spawn(for_machines.serve(shutdown));
-    (broker, api, metrics)
+    (broker, management, api, metrics)
 }
 
 async fn populate(broker: &Broker) {
