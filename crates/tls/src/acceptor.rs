@@ -12,6 +12,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::certificate::PeerCertificate;
 use crate::load::{TlsError, TlsOptions};
+use crate::refusal::{Peer, explained, is_about_certificate};
 use crate::stream::ListenerStream;
 
 /// Accepts clients. Clones share one configuration.
@@ -73,10 +74,11 @@ impl TlsAcceptor {
     /// Does the handshake with a client.
     ///
     /// # Errors
-    /// The client does not speak TLS, shows a certificate that is not good, or left.
+    /// The client does not speak TLS, shows a certificate that is not good, or left. An error about
+    /// a certificate names the cause and the `openssl` command that fixes it.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Accepted> {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
-        let stream = acceptor.accept(stream).await?;
+        let stream = explained(Peer::Client, acceptor.accept(stream)).await?;
         let (_, session) = stream.get_ref();
         let protocol = session
             .protocol_version()
@@ -95,9 +97,20 @@ impl TlsAcceptor {
     }
 
     /// A stream whose handshake is done when it is first read or written, so that a slow client
-    /// keeps nobody else waiting.
+    /// keeps nobody else waiting. A refused certificate is logged here, because the reader of the
+    /// stream sees only a failed read.
     pub fn accept_lazily(&self, stream: TcpStream, patience: Duration) -> ListenerStream {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
-        ListenerStream::handshaking(acceptor.accept(stream), patience)
+        let peer = stream.peer_addr();
+        let handshake = async move {
+            let result = explained(Peer::Client, acceptor.accept(stream)).await;
+            if let (Err(error), Ok(peer)) = (&result, peer)
+                && is_about_certificate(error)
+            {
+                tracing::info!(%peer, %error, "TLS handshake failed");
+            }
+            result
+        };
+        ListenerStream::handshaking(Box::pin(handshake), patience)
     }
 }

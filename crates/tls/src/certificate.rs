@@ -8,10 +8,12 @@ use x509_cert::der::{Decode, Encode};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
+use crate::distinguished_name::{self, COMMON_NAME};
+
 /// What a client's certificate says. Its chain was checked when it was shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// The subject as one line, the last part first (RFC 4514).
+    /// The subject as one line, the last part first, in RabbitMQ's variant of RFC 4514.
     pub subject: String,
     /// The issuer, likewise.
     pub issuer: String,
@@ -20,6 +22,8 @@ pub struct PeerCertificate {
     /// From when to when it is good.
     pub validity: String,
     common_names: Vec<String>,
+    legacy_subject: String,
+    legacy_common_names: Vec<String>,
     alternative_names: Vec<(SanKind, String)>,
 }
 
@@ -59,23 +63,30 @@ impl PeerCertificate {
     pub fn from_der(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let body = certificate.tbs_certificate();
-        let is_common_name =
-            |oid: &dyn std::fmt::Display| oid.to_string() == COMMON_NAME_IDENTIFIER;
-        let common_names = body
+        let common_names: Vec<_> = body
             .subject()
             .iter()
-            .filter(|part| is_common_name(&part.oid))
-            .filter_map(|part| text(part.value.value()))
+            .filter(|part| part.oid.to_string() == COMMON_NAME)
+            .map(|part| &part.value)
             .collect();
         let names = body.get_extension::<SubjectAltName>().ok().flatten();
         let names = names.into_iter().flat_map(|(_, names)| names.0);
         let validity = body.validity();
         Some(Self {
-            subject: body.subject().to_string(),
-            issuer: body.issuer().to_string(),
+            subject: distinguished_name::format(body.subject()),
+            issuer: distinguished_name::format(body.issuer()),
             serial_number: hexadecimal(body.serial_number().as_bytes()),
             validity: format!("{} - {}", validity.not_before, validity.not_after),
-            common_names,
+            common_names: common_names
+                .iter()
+                .copied()
+                .filter_map(distinguished_name::text)
+                .collect(),
+            legacy_subject: body.subject().to_string(),
+            legacy_common_names: common_names
+                .iter()
+                .filter_map(|value| text(value.value()))
+                .collect(),
             alternative_names: names.filter_map(alternative_name).collect(),
         })
     }
@@ -93,6 +104,17 @@ impl PeerCertificate {
         };
         (!name.is_empty()).then_some(name)
     }
+
+    /// Returns the name in the form of SluiceMQ 0.1.0, if that differs from
+    /// [`PeerCertificate::name`]. Existing users may be named in this form.
+    pub fn legacy_name(&self, which: CertificateName) -> Option<String> {
+        let name = match which {
+            CertificateName::DistinguishedName => self.legacy_subject.clone(),
+            CertificateName::CommonName => self.legacy_common_names.join(","),
+            CertificateName::AlternativeName { .. } => return None,
+        };
+        (!name.is_empty() && self.name(which).as_ref() != Some(&name)).then_some(name)
+    }
 }
 
 /// When a certificate is not good any more, in seconds since the epoch; `None` if it is none.
@@ -101,9 +123,6 @@ pub(crate) fn expires_at_s(der: &[u8]) -> Option<u64> {
     let not_after = certificate.tbs_certificate().validity().not_after;
     Some(not_after.to_unix_duration().as_secs())
 }
-
-/// id-at-commonName.
-const COMMON_NAME_IDENTIFIER: &str = "2.5.4.3";
 
 fn text(octets: &[u8]) -> Option<String> {
     String::from_utf8(octets.to_vec()).ok()

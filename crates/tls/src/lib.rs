@@ -4,10 +4,20 @@
 //! Knows rustls and X.509. Must not know AMQP, HTTP, users, or where the files' names come from.
 
 mod acceptor;
+mod asn1;
 mod certificate;
+mod commands;
+mod credentials;
+mod decrypt;
+mod distinguished_name;
 mod load;
 mod mutual;
+mod pem;
+mod private_key;
+mod refusal;
+mod revocation;
 mod stream;
+mod verifier;
 
 pub use acceptor::{Accepted, TlsAcceptor};
 pub use certificate::{CertificateName, PeerCertificate, SanKind};

@@ -6,19 +6,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{
-    RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
-};
+use tokio_rustls::rustls::{ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
 use crate::certificate::expires_at_s;
+use crate::credentials::{certificates, certified_key};
+use crate::revocation;
+use crate::verifier::ClientVerifier;
 
 /// What an operator decides about TLS.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct TlsOptions {
     /// PEM: our certificate and those between it and the authority.
     pub certificate: PathBuf,
@@ -34,6 +33,31 @@ pub struct TlsOptions {
     pub minimum_version: TlsVersion,
     /// Names of cipher suites that may be used; empty: all that the library takes for safe.
     pub cipher_suites: Vec<String>,
+    /// CRL files in PEM or DER format, or directories of them. If there are any, a client's
+    /// certificate needs a current CRL from its issuer and must not be revoked.
+    pub revocation_lists: Vec<PathBuf>,
+    /// The password of the private keys that are encrypted.
+    pub key_password: Option<String>,
+    /// Most intermediate certificates between a client's certificate and its root CA.
+    // rabbitmq: ssl_options.depth
+    pub chain_depth_max: Option<u8>,
+}
+
+impl fmt::Debug for TlsOptions {
+    /// Leaves out the password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TlsOptions")
+            .field("certificate", &self.certificate)
+            .field("private_key", &self.private_key)
+            .field("by_name", &self.by_name)
+            .field("client_authorities", &self.client_authorities)
+            .field("client_certificates", &self.client_certificates)
+            .field("minimum_version", &self.minimum_version)
+            .field("cipher_suites", &self.cipher_suites)
+            .field("revocation_lists", &self.revocation_lists)
+            .field("chain_depth_max", &self.chain_depth_max)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A certificate for clients that ask for a name (SNI).
@@ -116,8 +140,16 @@ impl fmt::Display for FileFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreadable(why) => write!(f, "cannot be read: {why}; check path and permissions"),
-            Self::Lacks(what) => write!(f, "contains no {what} in PEM format"),
-            Self::OtherKey => f.write_str("the private key does not match the certificate"),
+            Self::Lacks(what) => write!(
+                f,
+                "contains no {what} in PEM format; check the path, and list what the file holds \
+                 with `openssl storeutl -noout FILE`"
+            ),
+            Self::OtherKey => f.write_str(
+                "the private key does not match the certificate; use the key for which \
+                 `openssl pkey -in KEY -pubout` prints the same as \
+                 `openssl x509 -in CERTIFICATE -noout -pubkey`",
+            ),
             Self::Refused(why) => f.write_str(why),
         }
     }
@@ -130,14 +162,30 @@ pub(crate) fn file_error(path: &Path, fault: FileFault) -> TlsError {
     }
 }
 
+/// Returns the error for a file whose content cannot be used.
+pub(crate) fn refused(path: &Path, why: String) -> TlsError {
+    file_error(path, FileFault::Refused(why))
+}
+
 impl TlsOptions {
-    /// Every file that is read, for whoever watches them.
+    /// Returns every file and directory that the options name.
     pub fn files(&self) -> Vec<&Path> {
         let mut files = vec![self.certificate.as_path(), self.private_key.as_path()];
         for named in &self.by_name {
             files.extend([named.certificate.as_path(), named.private_key.as_path()]);
         }
         files.extend(self.client_authorities.as_deref());
+        files.extend(self.revocation_lists.iter().map(PathBuf::as_path));
+        files
+    }
+
+    /// Returns [`TlsOptions::files`] and the files that are now in the CRL directories. A change
+    /// to any of them calls for a reload.
+    pub fn watched_files(&self) -> Vec<PathBuf> {
+        let mut files: Vec<PathBuf> = self.files().into_iter().map(Path::to_owned).collect();
+        for path in &self.revocation_lists {
+            files.extend(revocation::files_in(path).unwrap_or_default());
+        }
         files
     }
 
@@ -148,11 +196,14 @@ impl TlsOptions {
             .with_protocol_versions(self.versions())
             .map_err(|error| TlsError::Unsound(error.to_string()))?;
         let builder = match self.client_verifier(&provider)? {
-            Some(verifier) => builder.with_client_cert_verifier(verifier),
+            Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
             None => builder.with_no_client_auth(),
         };
         let certificates = Arc::new(self.certificates(&provider)?);
-        Ok(Arc::new(builder.with_cert_resolver(certificates)))
+        let mut config = builder.with_cert_resolver(certificates);
+        // rabbitmq: ssl_options.honor_cipher_order
+        config.ignore_client_order = true;
+        Ok(Arc::new(config))
     }
 
     /// When the first of our certificates runs out, in seconds since the epoch; `None` if none says so.
@@ -196,8 +247,7 @@ impl TlsOptions {
     fn client_verifier(
         &self,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Option<Arc<dyn tokio_rustls::rustls::server::danger::ClientCertVerifier>>, TlsError>
-    {
+    ) -> Result<Option<ClientVerifier>, TlsError> {
         if self.client_certificates == ClientCertificates::Off {
             return Ok(None);
         }
@@ -205,22 +255,14 @@ impl TlsOptions {
             .client_authorities
             .as_deref()
             .ok_or(TlsError::NoAuthorities)?;
-        let roots = authorities(path)?;
-        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
-        let builder = match self.client_certificates {
-            ClientCertificates::Optional => builder.allow_unauthenticated(),
-            _ => builder,
-        };
-        let verifier = builder
-            .build()
-            .map_err(|error| file_error(path, FileFault::Refused(error.to_string())))?;
-        Ok(Some(verifier))
+        ClientVerifier::load(path, self, provider).map(Some)
     }
 
     fn certificates(&self, provider: &CryptoProvider) -> Result<Certificates, TlsError> {
-        let default = certified_key(&self.certificate, &self.private_key, provider)?;
+        let password = self.key_password.as_deref();
+        let default = certified_key(&self.certificate, &self.private_key, password, provider)?;
         let by_name = self.by_name.iter().map(|named| {
-            let key = certified_key(&named.certificate, &named.private_key, provider)?;
+            let key = certified_key(&named.certificate, &named.private_key, password, provider)?;
             Ok((named.name.to_ascii_lowercase(), Arc::new(key)))
         });
         Ok(Certificates {
@@ -244,70 +286,6 @@ impl ResolvesServerCert for Certificates {
             .and_then(|name| self.by_name.get(&name.to_ascii_lowercase()));
         Some(named.unwrap_or(&self.default).clone())
     }
-}
-
-fn certified_key(
-    certificate: &Path,
-    private_key: &Path,
-    provider: &CryptoProvider,
-) -> Result<CertifiedKey, TlsError> {
-    let (chain, key) = self::private_key(certificate, private_key)?;
-    let key = provider
-        .key_provider
-        .load_private_key(key)
-        .map_err(|error| file_error(private_key, FileFault::Refused(error.to_string())))?;
-    let certified = CertifiedKey::new(chain, key);
-    match certified.keys_match() {
-        Ok(()) => Ok(certified),
-        // A key that cannot say what its public half is may still be right.
-        Err(tokio_rustls::rustls::Error::InconsistentKeys(
-            tokio_rustls::rustls::InconsistentKeys::Unknown,
-        )) => Ok(certified),
-        Err(tokio_rustls::rustls::Error::InconsistentKeys(_)) => {
-            Err(file_error(private_key, FileFault::OtherKey))
-        }
-        Err(error) => Err(file_error(
-            certificate,
-            FileFault::Refused(error.to_string()),
-        )),
-    }
-}
-
-/// A certificate with those between it and its authority, and its private key.
-pub(crate) fn private_key(
-    certificate: &Path,
-    private_key: &Path,
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-    let chain = certificates(certificate)?;
-    let pem = read(private_key)?;
-    let key = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| file_error(private_key, FileFault::Lacks("private key")))?;
-    Ok((chain, key))
-}
-
-/// The authorities in a file.
-pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        roots
-            .add(certificate)
-            .map_err(|error| file_error(path, FileFault::Refused(error.to_string())))?;
-    }
-    Ok(roots)
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let pem = read(path)?;
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    match read {
-        Ok(chain) if !chain.is_empty() => Ok(chain),
-        Ok(_) => Err(file_error(path, FileFault::Lacks("certificate"))),
-        Err(error) => Err(file_error(path, FileFault::Refused(error.to_string()))),
-    }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|error| file_error(path, FileFault::Unreadable(error.to_string())))
 }
 
 /// The name that standards give it.

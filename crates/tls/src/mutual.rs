@@ -11,17 +11,19 @@ use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::sign::SingleCertAndKey;
 
-use crate::load::{
-    ClientCertificates, FileFault, TlsError, TlsOptions, authorities, file_error, private_key,
-};
+use crate::credentials::{certificates, certified_key, trust_anchors};
+use crate::load::{ClientCertificates, TlsError, TlsOptions, refused};
+use crate::refusal::{Peer, explained};
 
 /// Both directions of TLS with one certificate.
 #[derive(Clone, Debug)]
 pub struct MutualTls(TlsOptions);
 
 impl MutualTls {
-    /// Reads the files once, to see that they are good.
+    /// Reads the files once, to see that they are good. CRLs and the chain depth apply to clients
+    /// only: an expired CRL must not split a cluster.
     ///
     /// # Errors
     /// [`TlsError`] for the first file or choice that cannot be used; no authorities are one.
@@ -29,6 +31,8 @@ impl MutualTls {
         let client_certificates = ClientCertificates::Required;
         let mutual = Self(TlsOptions {
             client_certificates,
+            revocation_lists: Vec::new(),
+            chain_depth_max: None,
             ..options
         });
         mutual.0.load()?;
@@ -42,9 +46,11 @@ impl MutualTls {
     /// The files, the network, or a certificate that is not good.
     pub async fn connect(&self, stream: TcpStream, host: &str) -> io::Result<TlsStream<TcpStream>> {
         let config = self.client().map_err(io::Error::other)?;
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let name =
+            ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-        Ok(connector.connect(name, stream).await?.into())
+        let handshake = connector.connect(name, stream);
+        Ok(explained(Peer::Node, handshake).await?.into())
     }
 
     /// Does the handshake as the one who was dialled.
@@ -54,7 +60,7 @@ impl MutualTls {
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let config = self.0.load().map_err(io::Error::other)?;
         let acceptor = tokio_rustls::TlsAcceptor::from(config);
-        Ok(acceptor.accept(stream).await?.into())
+        Ok(explained(Peer::Node, acceptor.accept(stream)).await?.into())
     }
 
     fn client(&self) -> Result<ClientConfig, TlsError> {
@@ -62,18 +68,35 @@ impl MutualTls {
         let provider = Arc::new(options.provider()?);
         let path = options.client_authorities.as_deref();
         let path = path.ok_or(TlsError::NoAuthorities)?;
-        let refused =
-            |error: &dyn std::fmt::Display| file_error(path, FileFault::Refused(error.to_string()));
-        let roots = Arc::new(authorities(path)?);
+        let roots = Arc::new(trust_anchors(path, &certificates(path)?)?);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
             .build()
-            .map_err(|error| refused(&error))?;
-        let (chain, key) = private_key(&options.certificate, &options.private_key)?;
-        ClientConfig::builder_with_provider(provider)
+            .map_err(|error| refused(path, error.to_string()))?;
+        let password = options.key_password.as_deref();
+        let key = certified_key(
+            &options.certificate,
+            &options.private_key,
+            password,
+            &provider,
+        )?;
+        let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(options.versions())
             .map_err(|error| TlsError::Unsound(error.to_string()))?
             .with_webpki_verifier(verifier)
-            .with_client_auth_cert(chain, key)
-            .map_err(|error| TlsError::Unsound(error.to_string()))
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+        Ok(config)
+    }
+}
+
+/// Returns an IPv6 literal as certificates name it, without brackets and zone.
+fn without_brackets(host: &str) -> &str {
+    match host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+    {
+        Some(literal) => literal
+            .split_once('%')
+            .map_or(literal, |(address, _)| address),
+        None => host,
     }
 }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
-use tokio_rustls::Accept;
 use tokio_rustls::server::TlsStream;
+
+type Handshake = Pin<Box<dyn Future<Output = io::Result<TlsStream<TcpStream>>> + Send>>;
 
 /// An accepted socket, as its protocol reads it.
 pub struct ListenerStream(State);
@@ -18,7 +19,7 @@ pub struct ListenerStream(State);
 enum State {
     Plain(TcpStream),
     Handshaking {
-        accept: Box<Accept<TcpStream>>,
+        accept: Handshake,
         end: Pin<Box<Sleep>>,
     },
     Tls(Box<TlsStream<TcpStream>>),
@@ -31,9 +32,9 @@ impl ListenerStream {
         Self(State::Plain(stream))
     }
 
-    pub(crate) fn handshaking(accept: Accept<TcpStream>, patience: Duration) -> Self {
+    pub(crate) fn handshaking(accept: Handshake, patience: Duration) -> Self {
         Self(State::Handshaking {
-            accept: Box::new(accept),
+            accept,
             end: Box::pin(tokio::time::sleep(patience)),
         })
     }
@@ -43,7 +44,7 @@ impl ListenerStream {
         let State::Handshaking { accept, end } = &mut self.0 else {
             return Poll::Ready(Ok(()));
         };
-        let done = match Pin::new(accept).poll(context) {
+        let done = match accept.as_mut().poll(context) {
             Poll::Ready(done) => done,
             Poll::Pending => {
                 ready!(end.as_mut().poll(context));

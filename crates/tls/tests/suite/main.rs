@@ -1,0 +1,6 @@
+//! Tests of the `tls` crate through its public interface.
+
+mod files;
+mod handshakes;
+mod names;
+mod support;
