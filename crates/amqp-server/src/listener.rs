@@ -262,6 +262,7 @@ fn client_tls(accepted: &Accepted, login_from: CertificateName) -> ClientTls {
         },
         has_certificate: shown.is_some(),
         certificate_name: shown.and_then(|certificate| certificate.name(login_from)),
+        legacy_certificate_name: shown.and_then(|certificate| certificate.legacy_name(login_from)),
     }
 }
 

@@ -154,6 +154,8 @@ pub struct Client {
     pub address: IpAddr,
     /// The name in its TLS certificate, if it showed one.
     pub certificate_name: Option<String>,
+    /// An older form of that name. It is used if no user has `certificate_name`.
+    pub legacy_certificate_name: Option<String>,
 }
 
 impl From<IpAddr> for Client {
@@ -161,6 +163,7 @@ impl From<IpAddr> for Client {
         Self {
             address,
             certificate_name: None,
+            legacy_certificate_name: None,
         }
     }
 }
@@ -245,7 +248,11 @@ impl Authenticator {
             }
             Claim::Certificate => {
                 let name = client.certificate_name.as_deref();
-                self.admit(name.ok_or(AuthRefusal::NoCertificateName)?, client.address)
+                let exists = |user: &str| self.directory.user(user).is_some();
+                let legacy = client.legacy_certificate_name.as_deref();
+                let legacy = legacy.filter(|legacy| !name.is_some_and(exists) && exists(legacy));
+                let name = legacy.or(name).ok_or(AuthRefusal::NoCertificateName)?;
+                self.admit(name, client.address)
             }
         }
     }

@@ -290,6 +290,7 @@ fn certified(name: &str, address: IpAddr) -> Client {
     Client {
         address,
         certificate_name: Some(name.to_owned()),
+        legacy_certificate_name: None,
     }
 }
 
@@ -314,6 +315,35 @@ fn external_logs_in_whom_the_certificate_names_without_a_password() {
     assert_eq!(unnamed, AuthRefusal::NoCertificateName);
     let far = refused(log_in(certified("guest", AWAY)));
     assert!(matches!(far, AuthRefusal::LoopbackOnly { .. }), "{far}");
+}
+
+#[test]
+fn external_uses_the_legacy_name_only_if_no_user_has_the_current_one() {
+    let external = with_external();
+    let log_in = |name: &str, legacy: &str| {
+        let client = Client {
+            legacy_certificate_name: Some(legacy.to_owned()),
+            ..certified(name, AWAY)
+        };
+        match external.authenticate("EXTERNAL", b"", client) {
+            AuthOutcome::Authenticated { user, .. } => Ok(user),
+            AuthOutcome::Refused(refusal) => Err(refusal),
+        }
+    };
+    assert_eq!(log_in("nobody", "alice"), Ok("alice".to_owned()));
+    assert_eq!(log_in("certificate", "alice"), Ok("certificate".to_owned()));
+    let user = "nobody".to_owned();
+    assert_eq!(
+        log_in("nobody", "neither"),
+        Err(AuthRefusal::UnknownUser { user })
+    );
+    for (name, legacy) in [("guest", "alice"), ("nobody", "guest")] {
+        let outcome = log_in(name, legacy);
+        assert!(
+            matches!(outcome, Err(AuthRefusal::LoopbackOnly { .. })),
+            "{outcome:?}"
+        );
+    }
 }
 
 #[test]

@@ -442,6 +442,8 @@ fn external(login_from: &[&str], user: &str) -> (Authority, TempDir, Program, So
     let path = user
         .replace(',', "%2C")
         .replace('=', "%3D")
+        .replace('\\', "%5C")
+        .replace('ë', "%C3%AB")
         .replace('/', "%2F");
     let body = r#"{"password_hash":"","tags":""}"#;
     let (status, answer) = http(management, "PUT", &format!("/api/users/{path}"), body);
@@ -472,6 +474,41 @@ fn external_logs_in_by_distinguished_name_and_is_offered_with_a_certificate_only
 
     let without = Client::any(&authority).connect(amqps, "broker.test");
     assert_eq!(Amqp::over(without.expect("optional")).hello(), "PLAIN");
+}
+
+#[test]
+fn external_accepts_a_user_named_as_in_rabbitmq_or_in_the_legacy_form() {
+    let given_name = DnType::CustomDnType(vec![2, 5, 4, 42]);
+    let subject = [(given_name, "Ann"), (DnType::CommonName, "Zoë")];
+    for user in [r"CN=Zo\C3\AB,GIVENNAME=Ann", "CN=Zoë,GN=Ann"] {
+        let (authority, _folder, _program, amqps) = external(&[], user);
+        let certificate = authority.sign("zoe", &subject, Vec::new());
+        assert!(let_in(&authority, amqps, &certificate), "{user}");
+    }
+}
+
+#[test]
+fn both_listeners_log_why_a_certificate_is_refused() {
+    let authority = Authority::new("test authority");
+    let folder = folder();
+    let mut options = tls_options(&authority.server("server", "broker.test"));
+    set(&mut options, "tls.client_certificates=required");
+    let ca = authority.path("ca.pem");
+    set(
+        &mut options,
+        &format!("tls.client_authorities={}", ca.display()),
+    );
+    let (mut program, [amqps, https, _]) = start(folder.path(), &options);
+    let strangers = Authority::new("strangers");
+    for (address, name) in [(amqps, "over-amqp"), (https, "over-http")] {
+        let certificate = strangers.sign(name, &[(DnType::CommonName, name)], Vec::new());
+        let client = Client::new(&authority, Some(&certificate), &[&TLS12]);
+        assert!(client.connect(address, "broker.test").is_err());
+        let line = program.line_with(&format!("CN={name}"));
+        for part in ["CN=strangers", "its issuer is not in", "openssl x509"] {
+            assert!(line.contains(part), "{line}");
+        }
+    }
 }
 
 #[test]
