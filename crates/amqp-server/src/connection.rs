@@ -67,6 +67,8 @@ pub(crate) struct ClientTls {
     pub(crate) has_certificate: bool,
     /// Whom it names.
     pub(crate) certificate_name: Option<String>,
+    /// An older form of that name, if it differs.
+    pub(crate) legacy_certificate_name: Option<String>,
 }
 
 impl Context {
@@ -91,6 +93,7 @@ impl Context {
         auth::Client {
             address: endpoint.peer.ip(),
             certificate_name: named.and_then(|tls| tls.certificate_name.clone()),
+            legacy_certificate_name: named.and_then(|tls| tls.legacy_certificate_name.clone()),
         }
     }
 }

@@ -29,6 +29,8 @@ mod failure;
 mod files;
 mod firehose;
 mod flow;
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
 mod groups;
 mod histories;
 mod holder;

@@ -173,6 +173,7 @@ impl Node {
 
     /// The one door for change. When it is answered, no node of a majority serves without it.
     pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
+        self.metadata.check_patterns(change).await?;
         let placed = self.placed(change);
         let Ok((index, outcome)) = self
             .metadata

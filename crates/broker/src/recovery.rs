@@ -287,7 +287,7 @@ pub(crate) fn restore_batch(
                 };
                 queue.while_cold(|state| {
                     let id = EntryId(entry);
-                    state.take_in(entry + 1)?;
+                    state.take_in(entry.saturating_add(1))?;
                     if counted.restore(&mut state.machine, id) {
                         state.ledger.returned(id, counted);
                     }
@@ -324,7 +324,7 @@ fn forget(
 ) -> Result<(), StorageError> {
     queue.while_cold(|state| {
         for id in entries.map(EntryId) {
-            state.take_in(id.0 + 1)?;
+            state.take_in(id.0.saturating_add(1))?;
             let mut gone = Vec::new();
             state.machine.forget(&[id], &mut gone);
             let Some(content) = gone.pop() else { continue };

@@ -18,6 +18,8 @@ mod capacity;
 pub(crate) mod enquiry;
 mod errands;
 mod figures;
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
 mod group_size;
 pub(crate) mod identity;
 mod install;
@@ -33,6 +35,7 @@ mod sizes;
 mod snapshot;
 mod translation;
 mod up_to_date;
+mod validation;
 mod wire;
 mod withheld;
 

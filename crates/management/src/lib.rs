@@ -16,6 +16,7 @@ mod json;
 mod list;
 mod memory_budget;
 mod methods;
+mod name_filter;
 mod neighbours;
 mod operator_access;
 mod options;

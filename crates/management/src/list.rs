@@ -10,13 +10,12 @@ use axum::Json;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use broker_core::pattern::translated;
-use fancy_regex::{Regex, RegexBuilder};
 use management_api::Page;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::error::{ApiError, Result};
+use crate::name_filter::NameFilter;
 
 /// Items of a page when the query does not say.
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -176,10 +175,10 @@ impl ListQuery {
             None => Filter::All,
             // rabbitmq: a broken expression matches nothing
             // rabbitmq: names are looked for in any case
-            Some(pattern) if self.is_true("use_regex") => RegexBuilder::new(&translated(pattern))
-                .case_insensitive(true)
-                .build()
-                .map_or(Filter::Nothing, |regex| Filter::Matching(Box::new(regex))),
+            Some(pattern) if self.is_true("use_regex") => {
+                NameFilter::new(&format!("(?i){pattern}"))
+                    .map_or(Filter::Nothing, |regex| Filter::Matching(Box::new(regex)))
+            }
             Some(part) => Filter::Containing(part.to_lowercase()),
         }
     }
@@ -201,7 +200,7 @@ enum Filter {
     All,
     Nothing,
     Containing(String),
-    Matching(Box<Regex>),
+    Matching(Box<NameFilter>),
 }
 
 impl Filter {
@@ -211,7 +210,7 @@ impl Filter {
             Self::Nothing => false,
             Self::Containing(part) => name.to_lowercase().contains(part.as_str()),
             // An expression that gives up on a name has not found it.
-            Self::Matching(regex) => regex.is_match(name).unwrap_or(false),
+            Self::Matching(regex) => regex.matches(name),
         }
     }
 }

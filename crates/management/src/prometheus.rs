@@ -23,13 +23,13 @@ use axum::http::{StatusCode, header};
 use axum::middleware::from_extractor_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
-use fancy_regex::Regex;
 
 use crate::access::Monitor;
 use crate::apart::apart;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{Methods, get};
+use crate::name_filter::NameFilter;
 use crate::state::Api;
 use exposition::Exposition;
 use objects::{Grouping, Scope};
@@ -180,9 +180,7 @@ async fn detailed(query: ListQuery, State(api): State<Api>) -> Result<Response> 
     let vhosts: Vec<String> = query.all("vhost").map(str::to_owned).collect();
     let queue = match query.get("queue") {
         None => None,
-        Some(pattern) => Some(Regex::new(pattern).map_err(|_| {
-            ApiError::bad_request(format!("invalid regular expression: {pattern}"))
-        })?),
+        Some(pattern) => Some(NameFilter::new(pattern)?),
     };
     written(api, "detailed", move |api, out| {
         let scope = Scope::new(Grouping::Detailed, vhosts, queue);

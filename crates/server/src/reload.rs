@@ -483,7 +483,9 @@ fn configuration_print(sources: &Sources) -> Fingerprint {
 
 fn certificates_print(settings: &Settings) -> Fingerprint {
     match wiring::tls_options(settings) {
-        Some(options) => Fingerprint::of_files(options.files()),
+        Some(options) => {
+            Fingerprint::of_files(options.watched_files().iter().map(PathBuf::as_path))
+        }
         None => Fingerprint::default(),
     }
 }

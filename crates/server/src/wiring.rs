@@ -287,6 +287,9 @@ pub(crate) fn tls_options(settings: &Settings) -> Option<TlsOptions> {
         certificate: tls.certificate.clone()?,
         private_key: tls.private_key.clone()?,
         by_name: by_name.collect(),
+        revocation_lists: Vec::new(),
+        key_password: None,
+        chain_depth_max: None,
         client_authorities: tls.client_authorities.clone(),
         client_certificates: match tls.client_certificates {
             settings::ClientCertificates::Off => ClientCertificates::Off,

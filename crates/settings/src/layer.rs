@@ -169,16 +169,28 @@ fn typed_by(default: &Value, text: &str) -> Value {
 }
 
 fn checked(keys: &Keys, source: Source, mut tree: Value, faults: &mut Vec<Fault>) -> Layer {
-    for fault in structure(keys, &mut tree) {
-        faults.push(fault.at(&source));
-    }
+    let mut found = structure(keys, &mut tree);
     // serde stops at its first error: take the faulty value out and try again, to report all.
-    while let Err(fault) = types(&tree) {
+    while found.len() <= yaml::FAULTS_MAX
+        && let Err(fault) = types(&tree)
+    {
         let removed = fault.path.key_part().remove(&mut tree).is_some();
-        faults.push(fault.at(&source));
+        found.push(fault);
         if !removed {
             break;
         }
+    }
+    let has_more = found.len() > yaml::FAULTS_MAX;
+    found.truncate(yaml::FAULTS_MAX);
+    faults.extend(found.into_iter().map(|fault| fault.at(&source)));
+    if has_more {
+        faults.push(Fault {
+            origin: source.origin(None),
+            key: None,
+            problem: yaml::too_many_faults(),
+        });
+        // The rest of the tree is unchecked, so none of it may be merged with other layers.
+        tree = Value::Mapping(Default::default());
     }
     Layer { source, tree }
 }

@@ -44,6 +44,7 @@ pub use sections::{
 };
 pub use watch::Fingerprint;
 pub use written_text::written_text;
+pub use yaml::parse_yaml;
 
 #[cfg(test)]
 mod tests;

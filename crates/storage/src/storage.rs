@@ -116,7 +116,11 @@ impl Storage {
         // A relative name of one part lies in the working directory.
         let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or(Path::new("."));
-        disk.sync_dir(parent).during("sync", parent)?;
+        match disk.sync_dir(parent) {
+            // A parent with mode 0711 cannot be opened. This user did not create anything in it.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            synced => synced.during("sync", parent)?,
+        }
         let lock = lock(&*disk, dir)?;
         backup::remove_stale_links(&*disk, dir)?;
         let [journal_dir, segments_dir, paged_dir] =

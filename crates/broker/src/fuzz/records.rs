@@ -118,6 +118,7 @@ fn counted(standing: Standing) -> Counted {
 pub(crate) fn valid_batch() -> Vec<u8> {
     let properties = PropertiesBuilder::from(Properties::empty())
         .header("x-death", 1_i32)
+        .expect("a small table")
         .build();
     let message = NewMessage {
         exchange: "orders",

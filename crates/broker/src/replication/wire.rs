@@ -343,7 +343,9 @@ pub(super) fn read(bytes: &[u8]) -> Option<Wire> {
     if version != VERSION {
         return None;
     }
-    postcard::from_bytes(rest).ok()
+    postcard::from_bytes(rest)
+        .ok()
+        .filter(super::validation::is_valid)
 }
 
 #[cfg(test)]

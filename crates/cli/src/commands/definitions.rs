@@ -119,7 +119,7 @@ fn read(file: &str) -> Result<Value> {
     let is_json = text.trim_start().starts_with('{');
     let parsed: Result<Value, String> = match is_json {
         true => serde_json::from_str(&text).map_err(settings::parse_error_text),
-        false => serde_yaml::from_str(&text).map_err(settings::parse_error_text),
+        false => settings::parse_yaml(&text),
     };
     match parsed {
         Ok(definitions) if definitions.is_object() => Ok(definitions),

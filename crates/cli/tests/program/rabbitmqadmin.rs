@@ -65,6 +65,9 @@ fn listen_tls(stage: &Stage, client_certificates: ClientCertificates) -> u16 {
         client_certificates,
         minimum_version: TlsVersion::Tls12,
         cipher_suites: Vec::new(),
+        revocation_lists: Vec::new(),
+        key_password: None,
+        chain_depth_max: None,
     })
 }
 

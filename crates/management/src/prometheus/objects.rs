@@ -1,9 +1,9 @@
 //! Which objects a request is about, and how their numbers are shown: added up, or one by one.
 
 use broker_core::VhostName;
-use fancy_regex::Regex;
 
 use super::exposition::{Exposition, Kind, Labels};
+use crate::name_filter::NameFilter;
 
 /// How numbers of many objects are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,11 +20,11 @@ pub(super) enum Grouping {
 pub(super) struct Scope {
     grouping: Grouping,
     vhosts: Vec<String>,
-    queue: Option<Regex>,
+    queue: Option<NameFilter>,
 }
 
 impl Scope {
-    pub(super) fn new(grouping: Grouping, vhosts: Vec<String>, queue: Option<Regex>) -> Self {
+    pub(super) fn new(grouping: Grouping, vhosts: Vec<String>, queue: Option<NameFilter>) -> Self {
         Self {
             grouping,
             vhosts,
@@ -41,9 +41,7 @@ impl Scope {
     }
 
     pub(super) fn has_queue(&self, name: &str) -> bool {
-        self.queue
-            .as_ref()
-            .is_none_or(|regex| regex.is_match(name).unwrap_or(false))
+        self.queue.as_ref().is_none_or(|regex| regex.matches(name))
     }
 
     /// Whether all objects are shown as one sum.
@@ -146,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_scope_is_narrowed_by_vhost_and_by_expression() {
-        let regex = Regex::new("^q").expect("an expression");
+        let regex = NameFilter::new("^q").expect("an expression");
         let scope = Scope::new(Grouping::Detailed, vec!["v".into()], Some(regex));
         assert!(scope.has_vhost(&VhostName::new("v")) && !scope.has_vhost(&VhostName::new("w")));
         assert!(scope.has_queue("q1") && !scope.has_queue("aq"));

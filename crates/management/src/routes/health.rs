@@ -15,6 +15,7 @@ use super::{GET, Paths, resource};
 use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::methods::get;
+use crate::name_filter::NameFilter;
 use crate::segments::Path;
 use crate::state::Api;
 use crate::time::{iso8601, now_ms};
@@ -401,8 +402,8 @@ async fn leaders_everywhere_matching(
     Path(pattern): Path<String>,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let pattern = compiled(&pattern)?;
-    Ok(all_led(&api, |queue| matches(&pattern, queue)))
+    let pattern = NameFilter::new(&pattern)?;
+    Ok(all_led(&api, |queue| pattern.matches(queue.name.as_str())))
 }
 
 async fn leaders_of_vhost(
@@ -418,16 +419,8 @@ async fn leaders_matching(
     Path((vhost, pattern)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let pattern = compiled(&pattern)?;
-    leaders_in(&api, &vhost, |queue| matches(&pattern, queue))
-}
-
-fn compiled(pattern: &str) -> Result<fancy_regex::Regex> {
-    fancy_regex::Regex::new(pattern).map_err(|error| ApiError::bad_request(error.to_string()))
-}
-
-fn matches(pattern: &fancy_regex::Regex, queue: &QueueRecord) -> bool {
-    pattern.is_match(queue.name.as_str()).unwrap_or(false)
+    let pattern = NameFilter::new(&pattern)?;
+    leaders_in(&api, &vhost, |queue| pattern.matches(queue.name.as_str()))
 }
 
 fn leaders_in(api: &Api, vhost: &str, wanted: impl Fn(&QueueRecord) -> bool) -> Result<Response> {
