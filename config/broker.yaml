@@ -40,12 +40,16 @@ listeners:
   amqp: 5672
   # AMQP 0-9-1 over TLS, usually on 5671. Needs tls.certificate and tls.private_key.
   amqps: off
+  # Further addresses for amqp and for amqps. They are not opened while that listener is off.
+  #   additional_amqp: ['[::1]:5672', 10.0.0.1:5672]
+  additional_amqp: []
+  additional_amqps: []
   # The HTTP API and the web UI.
   management: 15672
-  # The HTTP API and the web UI over TLS, usually on 15671. Needs tls.certificate and
-  # tls.private_key.
+  # The HTTP API and the web UI over TLS, usually on 15671. Needs a certificate and a private key
+  # in tls or management_tls.
   management_tls: off
-  # Prometheus metrics and health probes, without authentication.
+  # Prometheus metrics and health probes. See management.metrics_need_login.
   metrics: 15692
   # Links between cluster nodes, usually on 25672. Opened only when cluster.nodes is set.
   cluster: off
@@ -57,14 +61,23 @@ management:
   # Whether /metrics has series per queue, channel and exchange, as /metrics/per-object always
   # does. With thousands of queues the response is large.
   metrics_per_object: false
+  # Whether the metrics listener requires a user name and password. Health probes stay open.
+  metrics_need_login: false
+  # Origins whose pages may call the HTTP API from a browser (CORS), or '*' for all.
+  #   cors_allow_origins: ['https://dashboard.example.com']
+  cors_allow_origins: []
+  # How long browsers may cache the answer to a CORS preflight request, or off to send no limit.
+  cors_max_age: 30m
 
 # Settings of all TLS listeners. Files are PEM, relative to the configuration file's directory.
 # They are reloaded when they change, and apply to new connections.
 tls:
   # The server certificate, followed by its intermediate certificates.
   certificate: null
-  # The certificate's private key, not encrypted.
+  # The certificate's private key.
   private_key: null
+  # Password of encrypted private keys; never logged.
+  key_password: null
   # Certificates for clients that request a server name (SNI), each as
   # NAME=CERTIFICATE_FILE:KEY_FILE.
   certificates_by_name: []
@@ -73,6 +86,12 @@ tls:
   # Whether clients present a certificate: off, optional or required. A presented certificate
   # must be valid.
   client_certificates: off
+  # Certificate revocation lists (CRLs) that client certificates are checked against: PEM or DER
+  # files, or directories of them. Empty disables the check.
+  revocation_lists: []
+  # Most intermediate certificates between a client's certificate and its CA: 0 to 255, or
+  # unlimited.
+  chain_depth_max: unlimited
   # Oldest TLS version accepted: 1.2 or 1.3.
   minimum_version: 1.2
   # Allowed cipher suites, by standard or OpenSSL name. Empty allows all safe ones.
@@ -84,6 +103,22 @@ tls:
   login_san_type: dns
   # With subject_alternative_name, the position among the names of that type, from 0.
   login_san_index: 0
+
+# TLS settings of listeners.management_tls, where they differ from those of AMQP. If any key here
+# differs from its default, this section is used instead of tls.
+management_tls:
+  # As in tls. Without a certificate, the certificates and keys of tls are used.
+  certificate: null
+  private_key: null
+  key_password: null
+  # As in tls, and not inherited from it: how client certificates are verified.
+  client_authorities: null
+  client_certificates: off
+  revocation_lists: []
+  chain_depth_max: unlimited
+  # As in tls, and not inherited from it: the accepted versions and cipher suites.
+  minimum_version: 1.2
+  cipher_suites: []
 
 auth:
   # SASL mechanisms offered to clients. PLAIN and AMQPLAIN send a user name and a password.
@@ -99,12 +134,18 @@ auth:
   anonymous_password: guest
   # Delay before the socket of a refused client is closed, to slow down password guessing.
   failure_delay: 3s
-  # The administrator and the virtual host created at the first start, when the data directory
+  # The user and the virtual host created at the first start, when the data directory
   # has no users. RABBITMQ_DEFAULT_USER, RABBITMQ_DEFAULT_PASS and RABBITMQ_DEFAULT_VHOST override
   # them; with the suffix _FILE, each names a file that holds the value.
   default_user: guest
   default_password: guest
   default_vhost: /
+  # Tags of that user.
+  default_user_tags: [administrator]
+  # That user's permissions on the virtual host, as regular expressions. Empty permits nothing.
+  default_configure_permission: .*
+  default_write_permission: .*
+  default_read_permission: .*
 
 definitions:
   # Definitions to import at start, before clients connect: a file (RabbitMQ's JSON, or the same
@@ -112,7 +153,7 @@ definitions:
   # never deletes. Relative to the configuration file's directory.
   path: null
   # Skip a file that was already imported and has not changed, so that later changes made in
-  # other ways are kept.
+  # other ways are kept. If a rabbitmq.conf names the file, the default is false, as in RabbitMQ.
   skip_if_unchanged: true
 
 policies:
@@ -147,6 +188,9 @@ disk:
   # Publishers are blocked while the data directory's file system has less free space than this
   # plus 64 MiB, which is reserved for acks. Consumers continue.
   free_limit: 50MB
+  # The same limit as a multiple of the machine's memory (or of the container's limit), 0 to 1000.
+  # If it is set, the larger of the two limits applies.
+  free_limit_relative: null
 
 # Publishers to a queue that is over its capacity are blocked, channel by channel: their confirms
 # are withheld while consumers continue. A policy or a queue argument sets the capacity.
@@ -210,6 +254,16 @@ limits:
   max_connections: 65536
   # Time that a client has to log in. A longer one lets unauthenticated clients hold more sockets.
   handshake_timeout: 10s
+  # Queues, exchanges and virtual hosts in the whole cluster: a number or unlimited. Use the same
+  # values on all nodes.
+  max_queues: unlimited
+  max_exchanges: unlimited
+  max_vhosts: unlimited
+  # Limits for virtual hosts that have none of their own. The first entry whose pattern matches
+  # the name applies. They are stored as the virtual host's limits within a second of its creation,
+  # and again if they are cleared; set a limit to -1 to lift it.
+  #   vhost_defaults: [{pattern: ^tenant-, max_connections: 100, max_queues: 500}]
+  vhost_defaults: []
 
 # Defaults for quorum queues, used where no policy or queue argument sets a value.
 quorum:
@@ -249,6 +303,9 @@ quorum:
   # A message that one consumer requeues more often than this within a minute is reported as a
   # poison loop, also in classic queues. A number, or unlimited for no reports.
   poison_loop_returns: 10
+  # Whether an existing quorum queue can be redeclared with x-queue-type classic, for applications
+  # that cannot be changed.
+  relaxed_redeclaration: false
   # Number of replica groups that a cluster spreads its quorum queues over, 1 to 256. A standalone
   # node uses only the first. A queue stays in its group, so the number can be raised for a data
   # directory but not lowered. With five or more, a cluster reserves the last two for queues with

@@ -41,25 +41,35 @@ LABEL org.opencontainers.image.title="SluiceMQ" \
 COPY --from=binaries /out/lib/ /usr/lib/
 COPY --from=binaries /out/sluicemq /out/sluicectl /usr/bin/
 COPY docker/broker.yaml /etc/sluicemq/broker.yaml
+COPY docker/rabbitmq-server /usr/bin/rabbitmq-server
+COPY docker/entrypoint /usr/bin/docker-entrypoint.sh
 # Running both programs fails the build if a shared library is missing or a stub was copied.
 # The links let scripts and probes written for RabbitMQ's image call sluicectl unchanged.
+# Many of those scripts name bash; BusyBox's shell runs the usual ones.
 RUN sluicemq --version | grep sluicemq \
  && sluicectl --version | grep sluicectl \
  && for name in rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-upgrade rabbitmqadmin; do \
       ln -s sluicectl "/usr/bin/$name"; \
     done \
- && mkdir -p /var/lib/sluicemq /etc/rabbitmq \
- && chmod 1777 /var/lib/sluicemq
+ && chmod 755 /usr/bin/rabbitmq-server /usr/bin/docker-entrypoint.sh \
+ && mkdir -p /var/lib/sluicemq /var/lib/rabbitmq /etc/rabbitmq /usr/local/bin \
+ && chmod 1777 /var/lib/sluicemq /var/lib/rabbitmq \
+ && ln -s /usr/bin/docker-entrypoint.sh /usr/local/bin/ \
+ && if [ ! -e /bin/bash ]; then \
+      printf '#!/bin/sh\nexec /bin/sh "$@"\n' >/bin/bash && chmod 755 /bin/bash; \
+    fi
 # The drain timeout is shorter than the 10 s that engines wait by default between TERM and KILL.
 ENV SLUICEMQ__NODE__DATA_DIR=/var/lib/sluicemq \
     SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT=8s
 WORKDIR /var/lib/sluicemq
+# /var/lib/rabbitmq is not declared: the start script uses it only if the user mounted it.
 VOLUME /var/lib/sluicemq
 # AMQP, AMQP over TLS, HTTP API, HTTP API over TLS, metrics and health, links between nodes.
 EXPOSE 5672 5671 15672 15671 15692 25672
-USER 10001:10001
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
   CMD ["/usr/bin/sluicectl", "health", "ready"]
-# The broker also reads a rabbitmq.conf mounted in /etc/rabbitmq, where RabbitMQ's image has it.
-ENTRYPOINT ["/usr/bin/sluicemq", "--config", "/etc/sluicemq/broker.yaml", "--rabbitmq-conf", "/etc/rabbitmq"]
+# With `--user 0`, docker/rabbitmq-server takes over a directory of any owner and then drops its
+# privileges, as RabbitMQ's image does.
+USER 10001:10001
+ENTRYPOINT ["/usr/bin/docker-entrypoint.sh"]

@@ -388,3 +388,14 @@ fn a_time_to_live_that_was_lifted_does_not_come_back_with_a_restart() {
         ["stays"]
     );
 }
+
+#[test]
+fn a_relaxed_redeclaration_keeps_a_quorum_queue_and_still_compares_its_limits() {
+    use integration_tests::request::queue_declare;
+    let broker = BrokerProcess::start_with(&["quorum.relaxed_redeclaration=true"]);
+    let channel = Connection::open(broker.address()).channel(1);
+    channel.declare(&QueueSpec::quorum("q"));
+    channel.declare(&QueueSpec::transient("q"));
+    let limited = QueueSpec::durable("q").argument("x-max-length", 1);
+    assert_eq!(channel.refused(&queue_declare(&limited)).code, 406);
+}

@@ -74,6 +74,9 @@ pub struct Defaults {
     pub exchange_limit: Option<u64>,
     /// Most vhosts.
     pub vhost_limit: Option<u64>,
+    /// Whether an existing quorum queue may be redeclared as a classic one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub relaxed_redeclaration: bool,
 }
 
 /// The whole topology.

@@ -96,4 +96,4 @@ pub use replication::{ClusterMember, ClusterOptions, NODES_MAX};
 pub use session::{Session, SessionOptions, TlsDetails};
 pub use signals::Signal;
 pub use startup::Startup;
-pub use storage::{Options as StorageOptions, StorageError};
+pub use storage::{Options as StorageOptions, StorageError, free_large_blocks_at_once};

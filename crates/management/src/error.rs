@@ -29,6 +29,11 @@ pub(crate) enum ApiError {
     NotFound(String),
     /// 400 with an error word of its own.
     Refused { error: &'static str, reason: Value },
+    /// 400: the body exceeds the limit of its route, and perhaps that of every route.
+    BodyTooLarge {
+        limit_bytes: usize,
+        exceeds_all_limits: bool,
+    },
     /// 412.
     Precondition(String),
     /// 503: too few members of the cluster can be reached.
@@ -121,7 +126,7 @@ impl IntoResponse for ApiError {
                 StatusCode::FORBIDDEN,
                 "forbidden",
                 json!(
-                    "a page of another origin may not change anything; add its origin to the allowed CORS origins"
+                    "a page of another origin may not change anything; add its origin to `management.cors_allow_origins`"
                 ),
             ),
             Self::ObjectNotFound => answer(
@@ -131,6 +136,19 @@ impl IntoResponse for ApiError {
             ),
             Self::NotFound(reason) => answer(StatusCode::NOT_FOUND, "not_found", json!(reason)),
             Self::Refused { error, reason } => answer(StatusCode::BAD_REQUEST, error, reason),
+            Self::BodyTooLarge {
+                limit_bytes,
+                exceeds_all_limits,
+            } => {
+                // rabbitmq: rabbit_mgmt_util:accept_body; its text stays as it is where it would refuse too.
+                let mut reason = "Exceeded HTTP request body size limit".to_owned();
+                if !exceeds_all_limits {
+                    reason.push_str(&format!(" ({limit_bytes} bytes for this route)"));
+                }
+                let body =
+                    json!({"error": "bad_request", "reason": reason, "limit_bytes": limit_bytes});
+                (StatusCode::BAD_REQUEST, Json(body)).into_response()
+            }
             Self::Precondition(reason) => answer(
                 StatusCode::PRECONDITION_FAILED,
                 "precondition_failed",

@@ -55,14 +55,12 @@ impl RequestBody {
     /// Reads the body, and reserves the memory that it takes once it is parsed as JSON.
     pub(crate) async fn read(self, bytes_max: usize) -> Result<Vec<u8>> {
         let body = self.unread.lock().take().unwrap_or_default();
-        // rabbitmq: rabbit_mgmt_util:accept_body
-        let too_large = || {
-            ApiError::bad_request(format!(
-                "Exceeded HTTP request body size limit ({bytes_max} bytes for this route)"
-            ))
-        };
         let announced = body.size_hint().exact();
         let announced = announced.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        let too_large = || ApiError::BodyTooLarge {
+            limit_bytes: bytes_max,
+            exceeds_all_limits: announced.unwrap_or(bytes_max + 1) > LARGE_BYTES_MAX,
+        };
         if announced.is_some_and(|bytes| bytes > bytes_max) {
             discard(body).await;
             return Err(too_large());

@@ -8,12 +8,15 @@ use std::path::{Path, PathBuf};
 
 use auth::HashedPassword;
 use broker::Broker;
-use broker_core::Refusal;
 use broker_core::definitions::Definitions;
 use broker_core::metadata::MetadataChange;
 use broker_core::term::Term;
-use settings::{Place, Problem, SettingsError};
+use broker_core::{Metadata, Refusal};
+use settings::{Place, Problem, Settings, SettingsError};
 use sha2::{Digest, Sha256};
+
+use crate::definitions_dry_run::DryRun;
+use crate::wiring;
 
 // rabbitmq: definitions, skip_if_unchanged
 const HASH_PARAMETER: &str = "imported_definition_hash_value";
@@ -25,12 +28,12 @@ pub(crate) enum DefinitionsError {
     #[error("{0}")]
     File(#[from] SettingsError),
     /// The rules refuse something in it.
-    #[error("{path}: {refusal}; correct the file, or unset `definitions.path`")]
+    #[error("{path}: {why}; correct the file, or remove it from the configuration")]
     Refused {
         /// The file.
         path: String,
-        /// What they say.
-        refusal: Box<Refusal>,
+        /// The refused object and the reason.
+        why: String,
     },
 }
 
@@ -48,7 +51,12 @@ pub(crate) async fn import(
     }
     for (file, definitions) in &files {
         let imported = import_one(broker, definitions).await;
-        let (changes, skipped) = imported.map_err(|refusal| refused(file, refusal))?;
+        let (changes, skipped) = imported.map_err(|refusal| {
+            // A refusal does not always name its object; a dry run finds it.
+            let metadata = Metadata::clone(&broker.metadata());
+            let described = DryRun::new(metadata, false).import(definitions).err();
+            refused(file, described.unwrap_or_else(|| refusal.to_string()))
+        })?;
         tracing::info!(
             file = %file.display(), changes, skipped_queues = skipped,
             "definitions imported"
@@ -59,7 +67,7 @@ pub(crate) async fn import(
         value: Term::text(&hash),
     };
     let remembered = broker.apply(&remember).await;
-    remembered.map_err(|refusal| refused(path, refusal))?;
+    remembered.map_err(|refusal| refused(path, refusal.to_string()))?;
     Ok(true)
 }
 
@@ -70,17 +78,25 @@ async fn import_one(broker: &Broker, definitions: &Definitions) -> Result<(usize
     Ok((count, broker.import(changes).await?.len()))
 }
 
-fn refused(path: &Path, refusal: Refusal) -> DefinitionsError {
+fn refused(path: &Path, why: String) -> DefinitionsError {
     DefinitionsError::Refused {
         path: path.display().to_string(),
-        refusal: Box::new(refusal),
+        why,
     }
 }
 
-/// Whether the file, or each of the folder, is one of definitions.
-pub(crate) fn check(path: &Path) -> Result<(), DefinitionsError> {
-    read(path)?;
-    Ok(())
+/// Validates the file, or each file of the directory, by the rules of an import. Returns warnings.
+pub(crate) fn check(path: &Path, settings: &Settings) -> Result<Vec<String>, DefinitionsError> {
+    // The stored metadata is not read: a running broker may be writing it.
+    let has_data = settings.node.data_dir.join("journal").exists();
+    let metadata = Metadata::new(wiring::defaults(settings));
+    let mut dry_run = DryRun::new(metadata, has_data);
+    for (file, definitions) in &read(path)?.0 {
+        dry_run
+            .import(definitions)
+            .map_err(|why| refused(file, why))?;
+    }
+    Ok(dry_run.warnings)
 }
 
 /// The definitions with the files that they come from, and a hash of all.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io::{Write as _, stdout};
 
-use settings::{Changed, Explanation, Loaded, Sources, Understood};
+use settings::{Changed, Explanation, Loaded, Sources};
 
 use crate::boot_definitions;
 use crate::failure::Failure;
@@ -14,7 +14,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     let loaded = settings::load(sources)?;
     let settings = &loaded.settings;
     wiring::first_user(settings, |name| std::env::var(name).ok())?;
-    let mut told = String::from("the configuration is valid\n");
+    let mut told = String::new();
     tell_files(&loaded, &mut told);
     if let Some(path) = &settings.policies.path {
         let files = settings::load_policies(path).map_err(Failure::Policies)?;
@@ -27,17 +27,32 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         }
     }
     if let Some(path) = &settings.definitions.path {
-        boot_definitions::check(path)?;
+        let warnings = boot_definitions::check(path, settings)?;
         line(&mut told, format_args!("definitions: {}", path.display()));
+        for warning in warnings {
+            line(&mut told, format_args!("  warning: {warning}"));
+        }
     }
-    if let Some(options) = wiring::tls_options(settings) {
-        tls::TlsAcceptor::load(&options)?;
-        line(
-            &mut told,
-            format_args!("tls: the certificate matches the private key"),
-        );
+    let sections = [
+        ("tls", wiring::tls_options(settings)),
+        ("https", wiring::https_options(settings)),
+    ];
+    for (name, options) in sections {
+        if let Some(options) = options {
+            tls::TlsAcceptor::load(&options)?;
+            line(
+                &mut told,
+                format_args!("{name}: the certificate matches the private key"),
+            );
+        }
     }
-    tell(&told);
+    let errors = loaded.findings().into_iter().filter(|found| found.is_error);
+    let errors: Vec<String> = errors.map(|found| found.text).collect();
+    if !errors.is_empty() {
+        tell(&told);
+        return Err(Failure::Unprotected(errors));
+    }
+    tell(&format!("the configuration is valid\n{told}"));
     Ok(())
 }
 
@@ -49,27 +64,11 @@ fn tell_files(loaded: &Loaded, told: &mut String) {
         line(told, format_args!("set: {key} = {value} ({origin})"));
     }
     for conf in &loaded.rabbitmq_conf {
-        let (number, name) = (conf.line, &conf.name);
-        match conf.understood {
-            Understood::As(key) => {
-                line(
-                    told,
-                    format_args!("rabbitmq.conf:{number}: {name} maps to {key}"),
-                );
-            }
-            Understood::NotNeeded(why) => {
-                line(
-                    told,
-                    format_args!("rabbitmq.conf:{number}: {name} is ignored: {why}"),
-                );
-            }
-            Understood::Unknown => {
-                line(
-                    told,
-                    format_args!("rabbitmq.conf:{number}: {name} is NOT SUPPORTED and is ignored"),
-                );
-            }
-        }
+        line(told, format_args!("{conf}"));
+    }
+    for finding in &loaded.other_findings {
+        let severity = if finding.is_error { "error" } else { "warning" };
+        line(told, format_args!("{severity}: {}", finding.text));
     }
     for name in &loaded.unknown_variables {
         line(

@@ -33,6 +33,21 @@ pub(crate) enum Failure {
     /// The settings have faults.
     #[error("invalid configuration\n{0}")]
     Settings(#[from] SettingsError),
+    /// RabbitMQ's configuration asks for protection that the broker cannot give.
+    #[error("the configuration has unsupported security settings\n{}", .0.join("\n"))]
+    Unprotected(Vec<String>),
+    /// The process cannot change its user.
+    #[error(
+        "cannot switch to user {uid}:{gid}: {error}; start the container with --user {uid}:{gid}"
+    )]
+    ExecAs {
+        /// The user id.
+        uid: u32,
+        /// The group id.
+        gid: u32,
+        /// What the system reported.
+        error: io::Error,
+    },
     /// The policy files have faults.
     #[error("invalid policy files\n{0}")]
     Policies(SettingsError),
@@ -172,6 +187,7 @@ impl Failure {
         match self {
             Self::NoSuchKey { .. } => EXIT_USAGE,
             Self::Settings(_)
+            | Self::Unprotected(_)
             | Self::Policies(_)
             | Self::Definitions(_)
             | Self::Tls(_)
@@ -191,6 +207,7 @@ impl Failure {
             | Self::Close(_) => EXIT_SOFTWARE,
             Self::NoCluster | Self::ConvertWithoutCluster => EXIT_USAGE,
             Self::Convert { .. } | Self::NoBackup { .. } | Self::Restore { .. } => EXIT_UNAVAILABLE,
+            Self::ExecAs { .. } => EXIT_UNAVAILABLE,
             Self::OutOfTime | Self::Impatient => EXIT_TRY_AGAIN,
         }
     }

@@ -10,6 +10,7 @@ use auth::{FirstUser, HashedPassword, HashingAlgorithm};
 use broker::Broker;
 use broker_core::metadata::{Defaults, MetadataChange, beginning};
 use broker_core::{Refusal, UserName, VhostName};
+use settings::Auth;
 
 /// Most users that the log names at the start.
 const USERS_TOLD_MAX: usize = 20;
@@ -19,6 +20,7 @@ const USERS_TOLD_MAX: usize = 20;
 pub(crate) async fn populate(
     broker: &Broker,
     first: &FirstUser,
+    rights: &Auth,
     imported: Option<&Path>,
 ) -> Result<(), Refusal> {
     let (has_users, has_first) = {
@@ -35,7 +37,7 @@ pub(crate) async fn populate(
             .metadata()
             .vhost(&VhostName::new(&first.vhost))
             .is_ok();
-        let [vhost, user, permission] = changes(first);
+        let [vhost, user, permission] = changes(first, rights);
         if !has_vhost {
             broker.apply(&vhost).await?;
         }
@@ -71,13 +73,8 @@ fn tell_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&
 
 /// Puts the settings' word on queues in the place of the stored one: it may have been changed since
 /// the last run.
-pub(crate) async fn settle_defaults(broker: &Broker, wanted: Defaults) -> Result<(), Refusal> {
+pub(crate) async fn settle_defaults(broker: &Broker, defaults: Defaults) -> Result<(), Refusal> {
     let stored = *broker.metadata().defaults();
-    let defaults = Defaults {
-        quorum: wanted.quorum,
-        queue_kind: wanted.queue_kind,
-        ..stored
-    };
     if stored == defaults {
         return Ok(());
     }
@@ -87,15 +84,35 @@ pub(crate) async fn settle_defaults(broker: &Broker, wanted: Defaults) -> Result
         .map(|_| ())
 }
 
-fn changes(first: &FirstUser) -> [MetadataChange; 3] {
+fn changes(first: &FirstUser, rights: &Auth) -> [MetadataChange; 3] {
     let user = UserName::new(&first.user);
     let vhost = VhostName::new(&first.vhost);
     let algorithm = HashingAlgorithm::default();
     let hash = HashedPassword::new(algorithm, first.password.as_bytes());
-    beginning(
+    let mut changes = beginning(
         &vhost,
         &user,
         hash.to_string().into(),
         algorithm.name().into(),
-    )
+    );
+    for change in &mut changes {
+        match change {
+            MetadataChange::PutUser { tags, .. } => {
+                let wanted = rights.default_user_tags.iter();
+                *tags = wanted.map(|tag| tag.as_str().into()).collect();
+            }
+            MetadataChange::SetPermission {
+                configure,
+                write,
+                read,
+                ..
+            } => {
+                *configure = rights.default_configure_permission.as_str().into();
+                *write = rights.default_write_permission.as_str().into();
+                *read = rights.default_read_permission.as_str().into();
+            }
+            _ => {}
+        }
+    }
+    changes
 }

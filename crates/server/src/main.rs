@@ -8,9 +8,12 @@ mod boot_definitions;
 mod check;
 mod check_data;
 mod convert;
+mod definitions_dry_run;
 mod descriptors;
 mod directory;
+mod exec_as;
 mod failure;
+mod findings;
 mod first_run;
 mod link_tls;
 mod listen;
@@ -23,6 +26,7 @@ mod restore;
 mod serving;
 mod shell_support;
 mod signals;
+mod vhost_defaults;
 mod wiring;
 
 use std::process::ExitCode;
@@ -58,6 +62,11 @@ fn main() -> ExitCode {
             backup,
             new_cluster,
         }) => restore::run(&options.sources(), backup, new_cluster.as_deref()),
+        Some(Task::ExecAs {
+            uid,
+            gid,
+            arguments,
+        }) => Err(exec_as::run(*uid, *gid, arguments)),
         None => start(&options),
     };
     match done {
@@ -77,7 +86,11 @@ fn start(options: &Options) -> Result<(), Failure> {
     let level = logging::start(&loaded.settings.log)?;
     let open_files_max = platform::raise_open_files_limit();
     tracing::debug!(open_files_max, "open files limit");
-    allocator::keep_buffers();
+    allocator::tune(
+        wiring::broker_options(&loaded.settings)
+            .flow
+            .memory_limit_bytes,
+    );
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("sluicemq")

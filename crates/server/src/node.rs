@@ -1,6 +1,7 @@
 //! One run of a broker: opened, listening, ready, until it is told to stop; then drained.
 
-use std::net::TcpListener;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use amqp_server::{AmqpServer, LiveOptions, TlsDoor};
 use auth::{Authenticator, FirstUser};
 use broker::{Broker, OpenError, Startup};
 use management::{HttpServer, Management, ReloadDoor};
-use settings::{Loaded, Settings, Sources, Understood};
+use settings::{Loaded, Settings, Sources};
 use tls::TlsAcceptor;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -20,10 +21,12 @@ use crate::logging::LogLevel;
 use crate::reload::{Parts, Reload};
 use crate::serving::{Addresses, Serving};
 use crate::signals::{Drained, Signals, Wish, drain};
-use crate::{boot_definitions, first_run, link_tls, listen, notify, wiring};
+use crate::{boot_definitions, findings, first_run, link_tls, listen, notify, wiring};
 
 const AMQP: &str = "listeners.amqp";
 const AMQPS: &str = "listeners.amqps";
+const ADDITIONAL_AMQP: &str = "listeners.additional_amqp";
+const ADDITIONAL_AMQPS: &str = "listeners.additional_amqps";
 const MANAGEMENT: &str = "listeners.management";
 const MANAGEMENT_TLS: &str = "listeners.management_tls";
 const CLUSTER: &str = "listeners.cluster";
@@ -114,7 +117,7 @@ async fn report_startup(settings: &Settings, startup: &Startup, until: &Cancella
         listen::bind(METRICS, listeners.metrics, probes),
         api(MANAGEMENT, listeners.management, None),
     ];
-    let tls = wiring::tls_options(settings).and_then(|options| TlsAcceptor::load(&options).ok());
+    let tls = wiring::https_options(settings).and_then(|options| TlsAcceptor::load(&options).ok());
     bound.extend(tls.map(|tls| api(MANAGEMENT_TLS, listeners.management_tls, Some(tls))));
     let mut serving = Serving::default();
     // A bad address or certificate is reported when the node begins to serve.
@@ -199,20 +202,22 @@ async fn begin(
     let authenticator = Authenticator::new(wiring::auth_policy(settings), directory);
     let descriptors = DescriptorBudget::of_process();
     let options = LiveOptions::from(descriptors.limit_amqp(wiring::amqp_options(settings)));
-    let tls = match wiring::tls_options(settings) {
-        Some(options) => Some(TlsAcceptor::load(&options)?),
-        None => None,
-    };
+    let load = |options: tls::TlsOptions| TlsAcceptor::load(&options);
+    let tls = wiring::tls_options(settings).map(load).transpose()?;
+    let https = wiring::https_options(settings).map(load).transpose()?;
+    let mut http = wiring::management_options(settings, &loaded.files, door);
+    http.configuration_findings = wiring::configuration_findings(loaded);
     let management = Management::new(
         broker.clone(),
         authenticator.clone(),
-        descriptors.limit_http(wiring::management_options(settings, &loaded.files, door)),
+        descriptors.limit_http(http),
     );
     let parts = Parts {
         level,
         authenticator,
         amqp: options,
         tls,
+        https,
         broker: broker.clone(),
     };
     let begun = bind(settings, &parts, &management)?;
@@ -235,7 +240,7 @@ async fn prepare(
             .then_some(path.as_path()),
         None => None,
     };
-    first_run::populate(broker, first_user, imported)
+    first_run::populate(broker, first_user, &settings.auth, imported)
         .await
         .map_err(Failure::Prepare)
 }
@@ -247,13 +252,15 @@ fn bind(settings: &Settings, parts: &Parts, management: &Management) -> Result<B
         amqp: Vec::new(),
         http: Vec::new(),
     };
-    let bound = listen::bind(AMQP, listeners.amqp, |address| {
+    let plain = |address: SocketAddr| {
         let (broker, authenticator) = (parts.broker.clone(), parts.authenticator.clone());
         AmqpServer::bind(address, broker, authenticator, parts.amqp.clone())
-    })?;
-    if let Some(server) = bound {
+    };
+    if let Some(server) = listen::bind(AMQP, listeners.amqp, plain)? {
         begun.addresses.amqp = server.local_addr().ok();
         begun.amqp.push((AMQP, server));
+        let more = &listeners.additional_amqp;
+        begun.addresses.additional_amqp = bind_more(ADDITIONAL_AMQP, more, plain, &mut begun.amqp)?;
     }
     let bound = listen::bind(MANAGEMENT, listeners.management, |address| {
         management.bind_api(address)
@@ -269,17 +276,27 @@ fn bind(settings: &Settings, parts: &Parts, management: &Management) -> Result<B
         begun.addresses.metrics = server.local_addr().ok();
         begun.http.push((METRICS, server));
     }
-    if let Some(acceptor) = &parts.tls {
+    if let Some(acceptor) = parts.tls.as_ref().or(parts.https.as_ref()) {
         management.watch_certificates(acceptor.clone());
-        bind_tls(settings, parts, management, acceptor, &mut begun)?;
+    }
+    if let Some(acceptor) = &parts.tls {
+        bind_amqps(settings, parts, acceptor, &mut begun)?;
+    }
+    if let Some(acceptor) = &parts.https {
+        let bound = listen::bind(MANAGEMENT_TLS, listeners.management_tls, |address| {
+            management.bind_api_tls(address, acceptor.clone())
+        })?;
+        if let Some(server) = bound {
+            begun.addresses.management_tls = server.local_addr().ok();
+            begun.http.push((MANAGEMENT_TLS, server));
+        }
     }
     Ok(begun)
 }
 
-fn bind_tls(
+fn bind_amqps(
     settings: &Settings,
     parts: &Parts,
-    management: &Management,
     acceptor: &TlsAcceptor,
     begun: &mut Begun,
 ) -> Result<(), Failure> {
@@ -288,23 +305,36 @@ fn bind_tls(
         acceptor: acceptor.clone(),
         login_from: wiring::login_from(settings),
     };
-    let bound = listen::bind(AMQPS, listeners.amqps, |address| {
+    let encrypted = |address: SocketAddr| {
         let (broker, authenticator) = (parts.broker.clone(), parts.authenticator.clone());
         let options = parts.amqp.clone();
         AmqpServer::bind_tls(address, broker, authenticator, options, door.clone())
-    })?;
-    if let Some(server) = bound {
+    };
+    if let Some(server) = listen::bind(AMQPS, listeners.amqps, encrypted)? {
         begun.addresses.amqps = server.local_addr().ok();
         begun.amqp.push((AMQPS, server));
-    }
-    let bound = listen::bind(MANAGEMENT_TLS, listeners.management_tls, |address| {
-        management.bind_api_tls(address, acceptor.clone())
-    })?;
-    if let Some(server) = bound {
-        begun.addresses.management_tls = server.local_addr().ok();
-        begun.http.push((MANAGEMENT_TLS, server));
+        let more = &listeners.additional_amqps;
+        begun.addresses.additional_amqps =
+            bind_more(ADDITIONAL_AMQPS, more, encrypted, &mut begun.amqp)?;
     }
     Ok(())
+}
+
+/// Adds a server for each further address of a listener, and returns the bound addresses.
+fn bind_more(
+    key: &'static str,
+    more: &[settings::Listen],
+    open: impl Fn(SocketAddr) -> io::Result<AmqpServer>,
+    servers: &mut Vec<(&'static str, AmqpServer)>,
+) -> Result<Vec<SocketAddr>, Failure> {
+    let mut addresses = Vec::new();
+    for address in more {
+        if let Some(server) = listen::bind(key, *address, &open)? {
+            addresses.extend(server.local_addr().ok());
+            servers.push((key, server));
+        }
+    }
+    Ok(addresses)
 }
 
 /// Time between two looks at the files: with two looks that must agree, a change is in force well
@@ -356,35 +386,5 @@ fn tell_settings(loaded: &Loaded) {
     for settings::Changed { key, value, origin } in &loaded.changed {
         tracing::info!(key, value, %origin, "setting differs from its default");
     }
-    tell_rabbitmq(loaded);
-}
-
-/// What became of RabbitMQ's settings: one line for the file, one for each setting that is lost.
-fn tell_rabbitmq(loaded: &Loaded) {
-    let lines = &loaded.rabbitmq_conf;
-    let unknown = lines
-        .iter()
-        .filter(|line| line.understood == Understood::Unknown);
-    for conf in unknown {
-        tracing::warn!(
-            line = conf.line,
-            name = conf.name,
-            "ignoring unsupported rabbitmq.conf setting"
-        );
-    }
-    if !lines.is_empty() {
-        let taken = lines
-            .iter()
-            .filter(|line| matches!(line.understood, Understood::As(_)));
-        let taken = taken.count();
-        tracing::info!(
-            settings = lines.len(),
-            taken,
-            "read rabbitmq.conf; run `sluicemq check-config` to see how each setting is used"
-        );
-    }
-    if !loaded.unknown_variables.is_empty() {
-        let names = loaded.unknown_variables.join(", ");
-        tracing::warn!(names, "ignoring unsupported environment variables");
-    }
+    findings::log(loaded);
 }

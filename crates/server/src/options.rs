@@ -1,5 +1,6 @@
 //! The command line. It decides nothing: every option is a key of the settings under another name.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
@@ -41,8 +42,8 @@ pub(crate) struct Options {
 /// What the program can do besides serving.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Task {
-    /// Validate the configuration and policy files, and list the settings that differ from the
-    /// defaults.
+    /// Validate the configuration, policy and definitions files, and list the settings that differ
+    /// from the defaults.
     CheckConfig,
     /// Describe a configuration key or section, with its default and configured values.
     Explain {
@@ -70,6 +71,17 @@ pub(crate) enum Task {
         /// each time the same backup is restored. Without this option, the node rejoins its cluster.
         #[arg(long, value_name = "LABEL", num_args = 0..=1, require_equals = true, default_missing_value = "")]
         new_cluster: Option<String>,
+    },
+    /// Run this program with the given arguments as another user.
+    #[command(hide = true)]
+    ExecAs {
+        /// The user id.
+        uid: u32,
+        /// The group id.
+        gid: u32,
+        /// The arguments, after --.
+        #[arg(last = true)]
+        arguments: Vec<OsString>,
     },
     /// Print the completion script for a shell.
     Completions {

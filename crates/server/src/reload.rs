@@ -17,17 +17,18 @@ use broker_core::metadata::MetadataChange;
 use broker_core::policy::{PolicyOrigin, PolicyScope};
 use management::ReloadRequests;
 use settings::{Fingerprint, Loaded, PolicyFiles, Settings, SettingsError, Sources};
-use tls::TlsAcceptor;
+use tls::{TlsAcceptor, TlsError};
 use tokio::sync::oneshot;
 
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
 use crate::logging::LogLevel;
-use crate::{first_run, notify, wiring};
+use crate::vhost_defaults::VhostDefaults;
+use crate::{findings, first_run, notify, wiring};
 use watched::Watched;
 
 /// Beginnings of the keys whose new value counts at once.
-const LIVE: [&str; 31] = [
+const LIVE: &[&str] = &[
     "auth.mechanisms",
     "auth.loopback_users",
     "auth.anonymous_",
@@ -43,7 +44,11 @@ const LIVE: [&str; 31] = [
     "limits.heartbeat",
     "limits.max_connections",
     "limits.handshake_timeout",
+    "limits.max_queues",
+    "limits.max_exchanges",
+    "limits.max_vhosts",
     "log.level",
+    "management_tls.",
     "memory.high_watermark",
     "node.default_queue_type",
     "policies.path",
@@ -53,8 +58,12 @@ const LIVE: [&str; 31] = [
     "quorum.delivery_limit",
     "quorum.expire_anywhere",
     "quorum.poison_loop_returns",
+    "quorum.relaxed_redeclaration",
     "tls.certificate",
     "tls.private_key",
+    "tls.key_password",
+    "tls.revocation_lists",
+    "tls.chain_depth_max",
     "tls.client_",
     "tls.minimum_version",
     "tls.cipher_suites",
@@ -71,7 +80,23 @@ pub(crate) struct Parts {
     pub(crate) authenticator: Authenticator,
     pub(crate) amqp: LiveOptions,
     pub(crate) tls: Option<TlsAcceptor>,
+    pub(crate) https: Option<TlsAcceptor>,
     pub(crate) broker: Broker,
+}
+
+impl Parts {
+    /// Reloads the TLS files of both kinds of listener, or of neither.
+    fn reload_tls(&self, settings: &Settings) -> Result<(), TlsError> {
+        let amqps = self.tls.as_ref().zip(wiring::tls_options(settings));
+        let https = self.https.as_ref().zip(wiring::https_options(settings));
+        if let (Some(_), Some((_, options))) = (&amqps, &https) {
+            TlsAcceptor::load(options)?;
+        }
+        for (acceptor, options) in amqps.into_iter().chain(https) {
+            acceptor.reload(&options)?;
+        }
+        Ok(())
+    }
 }
 
 /// The files in force, and where they come from.
@@ -83,6 +108,7 @@ pub(crate) struct Reload<'a> {
     configuration: Watched,
     certificates: Watched,
     policies: Watched,
+    vhost_defaults: VhostDefaults,
     /// Policies that wait for a virtual host to be created, and the version of the metadata in
     /// which it was missing.
     waiting: Option<(PolicyFiles, u64)>,
@@ -108,6 +134,7 @@ impl<'a> Reload<'a> {
             configuration: Watched::new(configuration_print(sources)),
             certificates: Watched::new(certificates_print(&settings)),
             policies: Watched::new(policies_print(&settings)),
+            vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
             parts,
             requests,
@@ -131,6 +158,7 @@ impl<'a> Reload<'a> {
     /// # Errors
     /// They have faults: a broker that begins without its policies would drop what they keep.
     pub(crate) async fn begin(&mut self) -> Result<(), Failure> {
+        self.vhost_defaults.apply(&self.parts.broker).await;
         match read_policies(self.settings.policies.path.clone()).await {
             Ok(files) => {
                 self.apply_policies(files).await;
@@ -154,6 +182,7 @@ impl<'a> Reload<'a> {
 
     /// Looks whether files have changed, and reads those that have.
     pub(crate) async fn look(&mut self) {
+        self.vhost_defaults.apply(&self.parts.broker).await;
         if self
             .configuration
             .changed(configuration_print(self.sources))
@@ -231,10 +260,7 @@ impl<'a> Reload<'a> {
             differing.into_iter().partition(|key| is_live(key));
         let wanted = live_only(&self.settings, &loaded.settings);
         // All that can fail comes before anything changes.
-        if let Some(acceptor) = &self.parts.tls
-            && let Some(options) = wiring::tls_options(&wanted)
-            && let Err(error) = acceptor.reload(&options)
-        {
+        if let Err(error) = self.parts.reload_tls(&wanted) {
             return self.refuse_configuration(std::iter::once(error.to_string()));
         }
         if let Err(error) = self.parts.level.set(&wanted.log.level) {
@@ -249,6 +275,7 @@ impl<'a> Reload<'a> {
         self.set_alarm_limits(&wanted);
         self.parts.broker.set_levers(wiring::levers(&wanted));
         self.settings = wanted;
+        findings::log(&loaded);
         tracing::info!(
             log_level = self.settings.log.level,
             changed = live.join(", "),
@@ -295,12 +322,10 @@ impl<'a> Reload<'a> {
     }
 
     fn read_certificates(&self) {
-        let (Some(acceptor), Some(options)) =
-            (&self.parts.tls, wiring::tls_options(&self.settings))
-        else {
+        if self.parts.tls.is_none() && self.parts.https.is_none() {
             return;
-        };
-        match acceptor.reload(&options) {
+        }
+        match self.parts.reload_tls(&self.settings) {
             Ok(()) => {
                 tracing::info!("certificates reloaded");
                 self.parts
@@ -417,6 +442,7 @@ fn live_only(old: &Settings, new: &Settings) -> Settings {
     live.management = old.management.clone();
     live.definitions = old.definitions.clone();
     live.storage = old.storage.clone();
+    live.cluster = old.cluster.clone();
     live.memory.producer_percent = old.memory.producer_percent;
     live.flow = settings::Flow {
         channel_flow: new.flow.channel_flow,
@@ -429,11 +455,17 @@ fn live_only(old: &Settings, new: &Settings) -> Settings {
     live.log.format = old.log.format;
     live.quorum.groups = old.quorum.groups;
     live.limits.max_message_size = old.limits.max_message_size;
-    live.auth.default_user.clone_from(&old.auth.default_user);
-    live.auth
-        .default_password
-        .clone_from(&old.auth.default_password);
-    live.auth.default_vhost.clone_from(&old.auth.default_vhost);
+    live.limits
+        .vhost_defaults
+        .clone_from(&old.limits.vhost_defaults);
+    live.auth = settings::Auth {
+        mechanisms: new.auth.mechanisms.clone(),
+        loopback_users: new.auth.loopback_users.clone(),
+        anonymous_user: new.auth.anonymous_user.clone(),
+        anonymous_password: new.auth.anonymous_password.clone(),
+        failure_delay: new.auth.failure_delay,
+        ..old.auth.clone()
+    };
     live.tls.login_from = old.tls.login_from;
     live.tls.login_san_type = old.tls.login_san_type;
     live.tls.login_san_index = old.tls.login_san_index;
@@ -482,12 +514,15 @@ fn configuration_print(sources: &Sources) -> Fingerprint {
 }
 
 fn certificates_print(settings: &Settings) -> Fingerprint {
-    match wiring::tls_options(settings) {
-        Some(options) => {
-            Fingerprint::of_files(options.watched_files().iter().map(PathBuf::as_path))
-        }
-        None => Fingerprint::default(),
+    let options = [
+        wiring::tls_options(settings),
+        wiring::https_options(settings),
+    ];
+    let mut files: Vec<PathBuf> = Vec::new();
+    for options in options.iter().flatten() {
+        files.extend(options.watched_files());
     }
+    Fingerprint::of_files(files.iter().map(PathBuf::as_path))
 }
 
 fn policies_print(settings: &Settings) -> Fingerprint {

@@ -11,13 +11,15 @@ use tokio_util::sync::CancellationToken;
 use crate::failure::Failure;
 
 /// Where the listeners are; `None` is off. Prints as the line that scripts wait for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Addresses {
     pub(crate) amqp: Option<SocketAddr>,
     pub(crate) amqps: Option<SocketAddr>,
     pub(crate) management: Option<SocketAddr>,
     pub(crate) management_tls: Option<SocketAddr>,
     pub(crate) metrics: Option<SocketAddr>,
+    pub(crate) additional_amqp: Vec<SocketAddr>,
+    pub(crate) additional_amqps: Vec<SocketAddr>,
 }
 
 impl fmt::Display for Addresses {
@@ -39,6 +41,12 @@ impl fmt::Display for Addresses {
             if let Some(address) = address {
                 write!(f, " {name}={address}")?;
             }
+        }
+        for address in &self.additional_amqp {
+            write!(f, " additional_amqp={address}")?;
+        }
+        for address in &self.additional_amqps {
+            write!(f, " additional_amqps={address}")?;
         }
         Ok(())
     }

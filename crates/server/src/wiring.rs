@@ -15,10 +15,10 @@ use broker_core::flow::{HoldBounds, Levers, LibraryWord, UserWord, When};
 use broker_core::metadata::Defaults;
 use broker_core::settings as core;
 use broker_core::{UserName, VhostName};
-use management::{ListenerInfo, ManagementOptions, ReloadDoor};
+use management::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, ReloadDoor};
 use settings::{
-    DeadLetterStrategy, DeliveryLimitCounts, Lever, LoginFrom, QueueType, Quorum, SanType,
-    Settings, TimeoutAction,
+    DeadLetterStrategy, DeliveryLimitCounts, Lever, Listen, Loaded, LoginFrom, QueueType, Quorum,
+    SanType, Settings, TimeoutAction,
 };
 use tls::{CertificateName, ClientCertificates, NamedCertificate, SanKind, TlsOptions, TlsVersion};
 
@@ -112,7 +112,8 @@ pub(crate) fn broker_options(settings: &Settings) -> BrokerOptions {
 
 /// How publishers are held on a machine that lets the process use so much memory.
 pub(crate) fn flow_options(settings: &Settings, memory_bytes: Option<u64>) -> FlowOptions {
-    let flow = &settings.flow;
+    let (flow, disk) = (&settings.flow, &settings.disk);
+    let relative_bytes = memory_bytes.unwrap_or(0) as f64 * disk.free_limit_relative.unwrap_or(0.0);
     FlowOptions {
         hold_timeout_ms: flow.hold_timeout.as_ms(),
         bounds: HoldBounds {
@@ -126,7 +127,7 @@ pub(crate) fn flow_options(settings: &Settings, memory_bytes: Option<u64>) -> Fl
         memory_limit_bytes: memory_bytes
             .map(|bytes| settings.memory.high_watermark.bytes_of(bytes)),
         producer_percent: settings.memory.producer_percent.into(),
-        disk_free_limit_bytes: settings.disk.free_limit.as_bytes(),
+        disk_free_limit_bytes: disk.free_limit.as_bytes().max(relative_bytes as u64),
         ..FlowOptions::default()
     }
 }
@@ -199,7 +200,10 @@ pub(crate) fn defaults(settings: &Settings) -> Defaults {
             QueueType::Classic => core::QueueKind::Classic,
             QueueType::Quorum => core::QueueKind::Quorum,
         },
-        ..Defaults::default()
+        queue_limit: settings.limits.max_queues.limit().map(u64::from),
+        exchange_limit: settings.limits.max_exchanges.limit().map(u64::from),
+        vhost_limit: settings.limits.max_vhosts.limit().map(u64::from),
+        relaxed_redeclaration: settings.quorum.relaxed_redeclaration,
     }
 }
 
@@ -273,7 +277,15 @@ pub(crate) fn amqp_options(settings: &Settings) -> AmqpServerOptions {
 
 /// What TLS listeners need; `None` without certificate and key.
 pub(crate) fn tls_options(settings: &Settings) -> Option<TlsOptions> {
-    let tls = &settings.tls;
+    options_of(&settings.tls)
+}
+
+/// What the HTTPS listener needs; `None` if it is off.
+pub(crate) fn https_options(settings: &Settings) -> Option<TlsOptions> {
+    options_of(&settings.https()).filter(|_| settings.listeners.management_tls != Listen::Off)
+}
+
+fn options_of(tls: &settings::Tls) -> Option<TlsOptions> {
     let named = tls.certificates_by_name.iter();
     let by_name = named.filter_map(|entry| {
         let (name, certificate, key) = settings::Tls::named_certificate(entry)?;
@@ -287,9 +299,6 @@ pub(crate) fn tls_options(settings: &Settings) -> Option<TlsOptions> {
         certificate: tls.certificate.clone()?,
         private_key: tls.private_key.clone()?,
         by_name: by_name.collect(),
-        revocation_lists: Vec::new(),
-        key_password: None,
-        chain_depth_max: None,
         client_authorities: tls.client_authorities.clone(),
         client_certificates: match tls.client_certificates {
             settings::ClientCertificates::Off => ClientCertificates::Off,
@@ -301,6 +310,16 @@ pub(crate) fn tls_options(settings: &Settings) -> Option<TlsOptions> {
             settings::TlsVersion::OneThree => TlsVersion::Tls13,
         },
         cipher_suites: tls.cipher_suites.clone(),
+        revocation_lists: tls.revocation_lists.clone(),
+        key_password: tls
+            .key_password
+            .as_ref()
+            .map(|password| password.reveal().to_owned()),
+        // The settings' checks hold the depth within the type's range.
+        chain_depth_max: tls
+            .chain_depth_max
+            .limit()
+            .map(|depth| u8::try_from(depth).unwrap_or(u8::MAX)),
     })
 }
 
@@ -346,9 +365,22 @@ pub(crate) fn management_options(
         cluster_name: settings.node.cluster_name.clone(),
         path_prefix: settings.management.path_prefix.clone(),
         metrics_per_object: settings.management.metrics_per_object,
+        metrics_need_login: settings.management.metrics_need_login,
+        cors: CorsOptions {
+            allow_origins: settings.management.cors_allow_origins.clone(),
+            max_age_s: settings.management.cors_max_age.as_ms().map(|ms| ms / 1000),
+        },
         settings: masked(settings),
         ..defaults
     }
+}
+
+/// What `doctor` shows about the configuration.
+pub(crate) fn configuration_findings(loaded: &Loaded) -> Vec<ConfigurationFinding> {
+    let findings = loaded.findings().into_iter();
+    findings
+        .map(|settings::Finding { is_error, text }| ConfigurationFinding { is_error, text })
+        .collect()
 }
 
 /// The settings for operators to look at; whatever is secret is a row of dots.
@@ -379,6 +411,14 @@ pub(crate) fn listener_infos(addresses: &Addresses) -> Vec<ListenerInfo> {
     let info = |protocol, address: Option<SocketAddr>| {
         address.map(|address| ListenerInfo { protocol, address })
     };
+    let plain = addresses
+        .additional_amqp
+        .iter()
+        .map(|address| info("amqp", Some(*address)));
+    let encrypted = addresses
+        .additional_amqps
+        .iter()
+        .map(|address| info("amqp/ssl", Some(*address)));
     [
         info("amqp", addresses.amqp),
         info("amqp/ssl", addresses.amqps),
@@ -387,6 +427,8 @@ pub(crate) fn listener_infos(addresses: &Addresses) -> Vec<ListenerInfo> {
         info("http/prometheus", addresses.metrics),
     ]
     .into_iter()
+    .chain(plain)
+    .chain(encrypted)
     .flatten()
     .collect()
 }

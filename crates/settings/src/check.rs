@@ -1,12 +1,13 @@
 //! Rules that a value's type cannot hold: ranges, and keys that depend on each other.
 
+use broker_core::pattern::Pattern;
 use serde_yaml::Value;
 
 use crate::error::{Fault, Problem};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
 use crate::layer::{self, Layer, last_word};
-use crate::scalar::{ByteSize, ClientCertificates, Listen, Timeout};
+use crate::scalar::{ByteSize, Cap, ClientCertificates, Listen, Timeout};
 use crate::sections::{NODE_MAX, Quorum, Settings, Tls};
 use crate::yaml::Aim;
 
@@ -17,12 +18,12 @@ pub(crate) struct Broken {
 }
 
 /// Mechanisms that the broker can offer.
-const MECHANISMS: [&str; 4] = ["ANONYMOUS", "AMQPLAIN", "PLAIN", "EXTERNAL"];
+pub(crate) const MECHANISMS: [&str; 4] = ["ANONYMOUS", "AMQPLAIN", "PLAIN", "EXTERNAL"];
 
 /// rabbitmq: frames smaller than this cannot carry the handshake of every client.
 const FRAME_BYTES_MIN: u64 = 8192;
 /// A frame is held in memory whole.
-const FRAME_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const FRAME_BYTES_MAX: u64 = 16 << 20;
 /// amqp 1.4.2.6: tune carries the heartbeat as 16-bit seconds.
 const HEARTBEAT_MS_MAX: u64 = u16::MAX as u64 * 1000;
 /// rabbitmq: the ceiling of `max_message_size`.
@@ -35,7 +36,7 @@ const JOURNAL_CAP_BYTES_MAX: u64 = 1 << 40;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// More sockets than one process can hold on any system.
-const CONNECTIONS_MAX: u32 = 1_000_000;
+pub(crate) const CONNECTIONS_MAX: u32 = 1_000_000;
 const GROUPS_MAX: u32 = 256;
 
 impl Broken {
@@ -48,9 +49,10 @@ impl Broken {
             Some(Value::String(text)) if text.is_empty() => "empty".to_owned(),
             Some(value) => layer::plain(&path, value),
         };
+        let source = last_word(layers, &path);
         Fault {
-            origin: last_word(layers, &path).origin_of(&path, Aim::Value),
-            key: Some(path.to_string()),
+            origin: source.origin_of(&path, Aim::Value),
+            key: Some(source.name_of(&path)),
             problem: Problem::OutOfRange {
                 found,
                 rule: self.rule,
@@ -63,7 +65,10 @@ impl Broken {
 pub(crate) fn whole(settings: &Settings) -> Vec<Broken> {
     let mut broken = Vec::new();
     tls(settings, &mut broken);
+    management_tls(settings, &mut broken);
     auth(settings, &mut broken);
+    patterns(settings, &mut broken);
+    disk(settings, &mut broken);
     storage(settings, &mut broken);
     memory(settings, &mut broken);
     flow(settings, &mut broken);
@@ -121,7 +126,11 @@ fn within(size: ByteSize, (min, max): (u64, u64), key: &'static str, broken: &mu
 fn tls(settings: &Settings, broken: &mut Vec<Broken>) {
     let tls = &settings.tls;
     let listeners = &settings.listeners;
-    let is_served = listeners.amqps != Listen::Off || listeners.management_tls != Listen::Off;
+    let https = &settings.management_tls;
+    let has_own_files = https.certificate.is_some() || https.private_key.is_some();
+    let is_served = listeners.amqps != Listen::Off
+        || (listeners.management_tls != Listen::Off && !has_own_files);
+    chain_depth(tls.chain_depth_max, "tls.chain_depth_max", broken);
     let rule = "a TLS listener is enabled, so set it to a PEM file, or set listeners.amqps and \
          listeners.management_tls to off";
     need(
@@ -149,6 +158,93 @@ fn tls(settings: &Settings, broken: &mut Vec<Broken>) {
             .all(|entry| Tls::named_certificate(entry).is_some()),
         "tls.certificates_by_name",
         "write each entry as NAME=CERTIFICATE_FILE:KEY_FILE",
+        broken,
+    );
+}
+
+fn chain_depth(depth: Cap, key: &'static str, broken: &mut Vec<Broken>) {
+    let holds = depth
+        .limit()
+        .is_none_or(|depth| depth <= u32::from(u8::MAX));
+    need(holds, key, "it must be from 0 to 255, or unlimited", broken);
+}
+
+fn management_tls(settings: &Settings, broken: &mut Vec<Broken>) {
+    let tls = &settings.management_tls;
+    chain_depth(
+        tls.chain_depth_max,
+        "management_tls.chain_depth_max",
+        broken,
+    );
+    if settings.listeners.management_tls == Listen::Off {
+        return;
+    }
+    let rule = "set both management_tls.certificate and management_tls.private_key, or neither";
+    let (has_certificate, has_key) = (tls.certificate.is_some(), tls.private_key.is_some());
+    need(
+        has_certificate || !has_key,
+        "management_tls.certificate",
+        rule,
+        broken,
+    );
+    need(
+        has_key || !has_certificate,
+        "management_tls.private_key",
+        rule,
+        broken,
+    );
+    need(
+        tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
+        "management_tls.client_authorities",
+        "management_tls.client_certificates is enabled, so set it to a PEM file of the CA \
+         certificates that verify clients",
+        broken,
+    );
+}
+
+fn patterns(settings: &Settings, broken: &mut Vec<Broken>) {
+    let auth = &settings.auth;
+    let permissions = [
+        (
+            "auth.default_configure_permission",
+            &auth.default_configure_permission,
+        ),
+        (
+            "auth.default_write_permission",
+            &auth.default_write_permission,
+        ),
+        (
+            "auth.default_read_permission",
+            &auth.default_read_permission,
+        ),
+    ];
+    for (key, pattern) in permissions {
+        if let Err(why) = Pattern::compile_permission(pattern) {
+            need(
+                false,
+                key,
+                format!("it must be a regular expression: {why}"),
+                broken,
+            );
+        }
+    }
+    for limits in &settings.limits.vhost_defaults {
+        if let Err(why) = Pattern::compile(&limits.pattern) {
+            let rule = format!("{:?} must be a regular expression: {why}", limits.pattern);
+            need(false, "limits.vhost_defaults", rule, broken);
+        }
+    }
+}
+
+/// The greatest multiple of the machine's memory that can be required as free disk space.
+const DISK_FACTOR_MAX: f64 = 1000.0;
+
+fn disk(settings: &Settings, broken: &mut Vec<Broken>) {
+    let factor = settings.disk.free_limit_relative.unwrap_or(0.0);
+    need(
+        (0.0..=DISK_FACTOR_MAX).contains(&factor),
+        "disk.free_limit_relative",
+        format!("it must be from 0 to {DISK_FACTOR_MAX}"),
         broken,
     );
 }

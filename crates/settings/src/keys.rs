@@ -5,12 +5,12 @@ use serde::Serialize;
 use serde_yaml::Value;
 
 use crate::key_path::{KeyPath, Step};
-use crate::sections::{FlowClient, FlowUser, FlowVhost, Settings};
+use crate::sections::{FlowClient, FlowUser, FlowVhost, Settings, VhostLimits};
 
 /// The known keys, as a tree of their default values.
 pub(crate) struct Keys {
     defaults: Value,
-    entries: [Entries; 3],
+    entries: [Entries; 4],
 }
 
 /// A key whose value is entries that are sections of their own, by place or by the operator's names.
@@ -58,6 +58,7 @@ impl Keys {
                 Entries::new("flow.clients", false, &FlowClient::default()),
                 Entries::new("flow.users", true, &FlowUser::default()),
                 Entries::new("flow.vhosts", true, &FlowVhost::default()),
+                Entries::new("limits.vhost_defaults", false, &VhostLimits::default()),
             ],
         }
     }

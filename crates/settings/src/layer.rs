@@ -30,10 +30,10 @@ pub(crate) enum Source {
         path: PathBuf,
         text: String,
     },
-    /// A setting of a file that is no YAML.
-    Line {
-        path: PathBuf,
-        line: usize,
+    /// A setting of RabbitMQ's configuration, with its key as it was written there.
+    RabbitMq {
+        origin: Origin,
+        name: String,
     },
     Variable(String),
     Option(String),
@@ -47,15 +47,17 @@ impl Source {
                 path: path.clone(),
                 place,
             },
-            Self::Line { path, line } => Origin::File {
-                path: path.clone(),
-                place: Some(Place {
-                    line: *line,
-                    column: 1,
-                }),
-            },
+            Self::RabbitMq { origin, .. } => origin.clone(),
             Self::Variable(name) => Origin::Variable(name.clone()),
             Self::Option(option) => Origin::Option(option.clone()),
+        }
+    }
+
+    /// Returns the name under which the operator wrote a key.
+    pub(crate) fn name_of(&self, path: &KeyPath) -> String {
+        match self {
+            Self::RabbitMq { name, .. } => name.clone(),
+            _ => path.to_string(),
         }
     }
 
@@ -132,7 +134,18 @@ pub(crate) fn from_text(
             };
         }
     };
-    let tree = path
+    from_value(keys, source, key, value, faults)
+}
+
+/// Makes a layer of one existing key.
+pub(crate) fn from_value(
+    keys: &Keys,
+    source: Source,
+    key: &str,
+    value: Value,
+    faults: &mut Vec<Fault>,
+) -> Layer {
+    let tree = KeyPath::dotted(key)
         .steps()
         .iter()
         .rev()
@@ -204,7 +217,7 @@ struct Found {
 
 impl Found {
     fn at(self, source: &Source) -> Fault {
-        let key = (!self.path.steps().is_empty()).then(|| self.path.to_string());
+        let key = (!self.path.steps().is_empty()).then(|| source.name_of(&self.path));
         Fault {
             origin: source.origin_of(&self.path, self.aim),
             key,
@@ -375,7 +388,7 @@ fn bad_value(path: &KeyPath, tree: &Value, message: &str) -> Problem {
 }
 
 /// Stands for a value that must not be shown.
-const HIDDEN: &str = "(hidden)";
+pub(crate) const HIDDEN: &str = "(hidden)";
 
 /// What the names of keys have in them whose values must not be shown.
 const SECRET_WORDS: [&str; 2] = ["password", "secret"];

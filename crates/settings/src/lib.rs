@@ -32,7 +32,7 @@ pub use load::{
 pub use overlay::{Changed, differing_keys};
 pub use parse_error::parse_error_text;
 pub use policy_files::{PolicyFiles, load_policies};
-pub use rabbitmq_conf::{ConfLine, Understood};
+pub use rabbitmq_conf::{ConfLine, Finding, Understood};
 pub use scalar::{
     ByteSize, Cap, ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts,
     Lever, Listen, LogFormat, LoginFrom, Port, QueueType, SanType, ScalarError, Secret, Span,
@@ -40,7 +40,8 @@ pub use scalar::{
 };
 pub use sections::{
     Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,
-    Management, Memory, Node, Policies, Quorum, Settings, Shutdown, Storage, Tls,
+    Management, ManagementTls, Memory, Node, Policies, Quorum, Settings, Shutdown, Storage, Tls,
+    VhostLimits,
 };
 pub use watch::Fingerprint;
 pub use written_text::written_text;

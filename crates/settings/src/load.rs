@@ -16,7 +16,7 @@ use crate::key_path::KeyPath;
 use crate::keys::Keys;
 use crate::layer::{self, Layer, Source};
 use crate::overlay::{self, Changed};
-use crate::rabbitmq_conf::{self, ConfLine};
+use crate::rabbitmq_conf::{self, ConfLine, Finding};
 use crate::sections::{Settings, Tls};
 use crate::written_text::written_text;
 use crate::yaml;
@@ -38,7 +38,8 @@ pub struct Sources {
     pub rabbitmq_conf: Option<PathBuf>,
     /// The configuration file of `--config`; none: defaults, variables and options alone.
     pub file: Option<PathBuf>,
-    /// Environment variables; those without [`VARIABLE_PREFIX`] are not looked at.
+    /// Environment variables; those with [`VARIABLE_PREFIX`] or `RABBITMQ_`, and those that a
+    /// `rabbitmq.conf` refers to, are used.
     pub variables: Vec<(OsString, OsString)>,
     /// Options that stand for one key.
     pub assignments: Vec<Assignment>,
@@ -73,6 +74,16 @@ pub struct Loaded {
     pub rabbitmq_conf: Vec<ConfLine>,
     /// Environment variables with RabbitMQ's prefix that mean nothing here.
     pub unknown_variables: Vec<String>,
+    /// What is not followed in RabbitMQ's other files and variables, such as `advanced.config`.
+    pub other_findings: Vec<Finding>,
+}
+
+impl Loaded {
+    /// Returns everything in RabbitMQ's configuration that the broker does not follow.
+    pub fn findings(&self) -> Vec<Finding> {
+        let of_lines = self.rabbitmq_conf.iter().filter_map(ConfLine::finding);
+        of_lines.chain(self.other_findings.clone()).collect()
+    }
 }
 
 /// Reads all sources and lays them over the defaults.
@@ -81,50 +92,54 @@ pub struct Loaded {
 /// All faults of all layers together; if there are none, those of the whole.
 pub fn load(sources: &Sources) -> Result<Loaded, SettingsError> {
     let keys = Keys::new();
+    // These layers are read first, because they can supply what a rabbitmq.conf lacks.
+    let (mut later, mut later_files, mut later_faults) = (Vec::new(), Vec::new(), Vec::new());
+    if let Some(file) = &sources.file {
+        for path in config_files(file, &mut later_faults) {
+            if let Some(text) = read_text(&path, &mut later_faults) {
+                later.extend(layer::from_file(&keys, &path, text, &mut later_faults));
+            }
+            later_files.push(path);
+        }
+    }
+    later.extend(variable_layers(
+        &keys,
+        &sources.variables,
+        &mut later_faults,
+    ));
+    later.extend(assignment_layers(
+        &keys,
+        &sources.assignments,
+        &mut later_faults,
+    ));
     let mut faults = Vec::new();
+    let mut rabbitmq = rabbitmq_conf::read(&keys, sources, &later, &mut faults);
+    faults.extend(later_faults);
+    stop_on(faults)?;
+
     let mut layers = vec![Layer {
         source: Source::Default,
         tree: keys.defaults().clone(),
     }];
-    let mut files = Vec::new();
-    let mut rabbitmq_conf = Vec::new();
-    for file in rabbitmq_files(sources.rabbitmq_conf.as_deref(), &mut faults) {
-        if let Some(text) = read_text(&file, &mut faults) {
-            let read = rabbitmq_conf::read(&keys, &file, &text, &mut faults);
-            layers.extend(read.layers);
-            rabbitmq_conf.extend(read.lines);
-        }
-        files.push(file);
-    }
-    let unknown_variables = customary_variables(&keys, sources, &mut layers, &mut faults);
-    if let Some(file) = &sources.file {
-        for path in config_files(file, &mut faults) {
-            if let Some(text) = read_text(&path, &mut faults) {
-                layers.extend(layer::from_file(&keys, &path, text, &mut faults));
-            }
-            files.push(path);
-        }
-    }
-    layers.extend(variable_layers(&keys, &sources.variables, &mut faults));
-    layers.extend(assignment_layers(&keys, &sources.assignments, &mut faults));
-    stop_on(faults)?;
-
+    layers.append(&mut rabbitmq.layers);
+    layers.extend(later);
     let mut settings = overlay::settle(&layers)?;
     let whole = check::whole(&settings);
     stop_on(
         whole
             .into_iter()
-            .map(|broken| broken.fault(&keys, &layers, &settings))
+            .map(|broken| rabbitmq.restate(broken.fault(&keys, &layers, &settings)))
             .collect(),
     )?;
     let changed = overlay::changed(&keys, &layers, &settings);
     settle_paths(&mut settings, sources.file.as_deref());
     Ok(Loaded {
         settings,
-        files,
+        files: [rabbitmq.files, later_files].concat(),
         changed,
-        rabbitmq_conf,
-        unknown_variables,
+        rabbitmq_conf: rabbitmq.lines,
+        unknown_variables: rabbitmq.unknown_variables,
+        other_findings: rabbitmq.findings,
     })
 }
 
@@ -150,33 +165,12 @@ pub(crate) fn config_files(file: &Path, faults: &mut Vec<Fault>) -> Vec<PathBuf>
     files
 }
 
-/// A `rabbitmq.conf`; of a folder that one, if it is there, and what lies in `conf.d`.
-// rabbitmq: /etc/rabbitmq
-fn rabbitmq_files(path: Option<&Path>, faults: &mut Vec<Fault>) -> Vec<PathBuf> {
-    let Some(path) = path else {
-        return Vec::new();
-    };
-    if !path.is_dir() {
-        return vec![path.to_owned()];
-    }
-    let main = path.join("rabbitmq.conf");
-    let mut files: Vec<PathBuf> = main.is_file().then_some(main).into_iter().collect();
-    let folder = path.join("conf.d");
-    if folder.is_dir() {
-        match files_in(&folder, "conf") {
-            Ok(found) => files.extend(found),
-            Err(why) => faults.push(unreadable(&folder, why)),
-        }
-    }
-    files
-}
-
 pub(crate) fn yaml_files(folder: &Path) -> Result<Vec<PathBuf>, String> {
     files_in(folder, "yaml")
 }
 
 /// The files with this ending, by name.
-fn files_in(folder: &Path, ending: &str) -> Result<Vec<PathBuf>, String> {
+pub(crate) fn files_in(folder: &Path, ending: &str) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).map_err(|error| error.to_string())? {
         let entry = entry.map_err(|error| error.to_string())?;
@@ -237,7 +231,7 @@ fn bounded_octets(path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>
     Ok((octets.len() as u64 <= bytes_max).then_some(octets))
 }
 
-fn file_origin(path: &Path) -> Origin {
+pub(crate) fn file_origin(path: &Path) -> Origin {
     Origin::File {
         path: path.to_owned(),
         place: None,
@@ -330,81 +324,27 @@ fn assignment_layers(
     layers
 }
 
-/// Variables that container images of RabbitMQ made customary, and the keys that they stand for.
-/// Each may also end in `_FILE` and name a file that holds the value. They count less than our own
-/// files, because images set them for everybody.
-const CUSTOMARY: [(&str, &str); 3] = [
-    ("RABBITMQ_NODENAME", "node.name"),
-    ("RABBITMQ_NODE_PORT", "listeners.amqp"),
-    ("RABBITMQ_ERLANG_COOKIE", "cluster.secret"),
-];
-
-const CUSTOMARY_PREFIX: &str = "RABBITMQ_";
-
-/// Variables that somebody else reads: the program for its first user.
-const READ_ELSEWHERE: [&str; 3] = [
-    "RABBITMQ_DEFAULT_USER",
-    "RABBITMQ_DEFAULT_PASS",
-    "RABBITMQ_DEFAULT_VHOST",
-];
-
-/// Layers of the customary variables; answers the names of those that mean nothing here.
-fn customary_variables(
-    keys: &Keys,
-    sources: &Sources,
-    layers: &mut Vec<Layer>,
-    faults: &mut Vec<Fault>,
-) -> Vec<String> {
-    let ours: BTreeMap<&str, &str> = sources
-        .variables
-        .iter()
-        .filter_map(|(name, value)| Some((name.to_str()?, value.to_str()?)))
-        .filter(|(name, value)| name.starts_with(CUSTOMARY_PREFIX) && !value.is_empty())
-        .collect();
-    let mut unknown = Vec::new();
-    for (name, value) in ours {
-        let plain = name.strip_suffix("_FILE").unwrap_or(name);
-        if READ_ELSEWHERE.contains(&plain) {
-            continue;
-        }
-        let key = CUSTOMARY.iter().find(|(known, _)| *known == plain);
-        let key = key.filter(|(_, key)| {
-            matches!(
-                keys.look_up(&KeyPath::dotted(key)),
-                crate::keys::Known::Key(_)
-            )
-        });
-        let Some((_, key)) = key else {
-            unknown.push(name.to_owned());
-            continue;
-        };
-        let value = match name == plain {
-            true => Some(value.to_owned()),
-            false => read_text(Path::new(value), faults)
-                .map(|text| text.trim_end_matches(['\r', '\n']).to_owned()),
-        };
-        if let Some(value) = value {
-            let source = Source::Variable(name.to_owned());
-            layers.push(layer::from_text(keys, source, key, &value, faults));
-        }
-    }
-    unknown
-}
-
 /// Makes paths ones that can be opened, relative to the configuration file's folder, and finds
 /// the default one of `policies.path`.
 fn settle_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
     let folder = file.with_file_name("");
-    let tls = &mut settings.tls;
+    let (tls, https) = (&mut settings.tls, &mut settings.management_tls);
     let paths = [
         &mut settings.policies.path,
         &mut settings.definitions.path,
         &mut tls.certificate,
         &mut tls.private_key,
         &mut tls.client_authorities,
+        &mut https.certificate,
+        &mut https.private_key,
+        &mut https.client_authorities,
     ];
-    for path in paths.into_iter().flatten() {
+    let lists = tls
+        .revocation_lists
+        .iter_mut()
+        .chain(&mut https.revocation_lists);
+    for path in paths.into_iter().flatten().chain(lists) {
         *path = folder.join(&*path);
     }
     for entry in &mut tls.certificates_by_name {

@@ -5,6 +5,7 @@
 //! `config/broker.yaml`. What the values do to a running broker is decided elsewhere.
 
 mod flow;
+mod management_tls;
 
 use std::path::PathBuf;
 
@@ -16,6 +17,7 @@ use crate::scalar::{
     TlsVersion, Watermark,
 };
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
+pub use management_tls::ManagementTls;
 
 /// What the operator wrote, laid over the built-in defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +31,8 @@ pub struct Settings {
     pub management: Management,
     /// Encryption of the listeners that have it.
     pub tls: Tls,
+    /// TLS settings of the HTTP API, where they differ.
+    pub management_tls: ManagementTls,
     /// Who may log in, and how.
     pub auth: Auth,
     /// What the broker shall hold when it starts.
@@ -79,6 +83,10 @@ pub struct Listeners {
     pub amqp: Listen,
     /// AMQP 0-9-1 over TLS.
     pub amqps: Listen,
+    /// Further addresses for `amqp`, unless that is off.
+    pub additional_amqp: Vec<Listen>,
+    /// Further addresses for `amqps`, unless that is off.
+    pub additional_amqps: Vec<Listen>,
     /// The HTTP API.
     pub management: Listen,
     /// The HTTP API over TLS.
@@ -90,13 +98,19 @@ pub struct Listeners {
 }
 
 /// `management`: what the HTTP API and the metrics look like.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Management {
     /// What stands before every path of the HTTP API, such as `/rabbitmq`; nothing if empty.
     pub path_prefix: String,
     /// Whether `/metrics` tells queues, channels and connections apart.
     pub metrics_per_object: bool,
+    /// Whether the metrics listener asks for a user name and password.
+    pub metrics_need_login: bool,
+    /// Origins whose pages may call the HTTP API from a browser; `*` for all.
+    pub cors_allow_origins: Vec<String>,
+    /// How long browsers may cache the answer to a CORS preflight request.
+    pub cors_max_age: Timeout,
 }
 
 /// `tls`: encryption of the listeners that have it.
@@ -107,12 +121,18 @@ pub struct Tls {
     pub certificate: Option<PathBuf>,
     /// PEM file of the certificate's private key.
     pub private_key: Option<PathBuf>,
+    /// Password of encrypted private keys.
+    pub key_password: Option<Secret>,
     /// Other certificates for clients that ask for a name: `NAME=CERTIFICATE:KEY`.
     pub certificates_by_name: Vec<String>,
     /// PEM file of the authorities that clients' certificates are checked against.
     pub client_authorities: Option<PathBuf>,
     /// Whether clients show a certificate.
     pub client_certificates: ClientCertificates,
+    /// Certificate revocation lists, as files or directories.
+    pub revocation_lists: Vec<PathBuf>,
+    /// Most intermediate certificates in a client's chain.
+    pub chain_depth_max: Cap,
     /// The oldest version that is spoken.
     pub minimum_version: TlsVersion,
     /// Cipher suites that may be used; empty for all that are safe.
@@ -206,6 +226,14 @@ pub struct Auth {
     pub default_password: Secret,
     /// The virtual host that the first start creates.
     pub default_vhost: String,
+    /// Tags of the first user.
+    pub default_user_tags: Vec<String>,
+    /// The first user's configure permission on that virtual host.
+    pub default_configure_permission: String,
+    /// The first user's write permission on that virtual host.
+    pub default_write_permission: String,
+    /// The first user's read permission on that virtual host.
+    pub default_read_permission: String,
 }
 
 /// `policies`: where policies are written.
@@ -244,6 +272,9 @@ pub struct Memory {
 pub struct Disk {
     /// Free space in the data folder's file system below which publishers are held.
     pub free_limit: ByteSize,
+    /// The same as a multiple of the machine's memory; the larger limit applies.
+    #[serde(deserialize_with = "crate::scalar::factor")]
+    pub free_limit_relative: Option<f64>,
 }
 
 /// `limits`: what one client may ask for.
@@ -262,6 +293,36 @@ pub struct Limits {
     pub max_connections: u32,
     /// Time for a client to finish the handshake.
     pub handshake_timeout: Span,
+    /// Queues in the cluster.
+    pub max_queues: Cap,
+    /// Exchanges in the cluster.
+    pub max_exchanges: Cap,
+    /// Virtual hosts in the cluster.
+    pub max_vhosts: Cap,
+    /// Limits for virtual hosts that have none of their own.
+    pub vhost_defaults: Vec<VhostLimits>,
+}
+
+/// An entry of `limits.vhost_defaults`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct VhostLimits {
+    /// Regular expression for the names of the virtual hosts; empty for all.
+    pub pattern: String,
+    /// Connections to each of them.
+    pub max_connections: Cap,
+    /// Queues in each of them.
+    pub max_queues: Cap,
+}
+
+impl Default for VhostLimits {
+    fn default() -> Self {
+        Self {
+            pattern: String::new(),
+            max_connections: Cap::Unlimited,
+            max_queues: Cap::Unlimited,
+        }
+    }
 }
 
 /// `quorum`: defaults of quorum queues that neither policy nor argument sets.
@@ -293,6 +354,8 @@ pub struct Quorum {
     pub expire_anywhere: bool,
     /// Returns of one message by one consumer within a minute above which it is reported.
     pub poison_loop_returns: Cap,
+    /// Whether a quorum queue can be redeclared as a classic queue.
+    pub relaxed_redeclaration: bool,
     /// Replica groups that the quorum queues of a cluster are spread over.
     pub groups: u32,
 }
@@ -333,10 +396,24 @@ impl Default for Listeners {
         Self {
             amqp: Listen::Everywhere(5672),
             amqps: Listen::Off,
+            additional_amqp: Vec::new(),
+            additional_amqps: Vec::new(),
             management: Listen::Everywhere(15672),
             management_tls: Listen::Off,
             metrics: Listen::Everywhere(15692),
             cluster: Listen::Off,
+        }
+    }
+}
+
+impl Default for Management {
+    fn default() -> Self {
+        Self {
+            path_prefix: String::new(),
+            metrics_per_object: false,
+            metrics_need_login: false,
+            cors_allow_origins: Vec::new(),
+            cors_max_age: Timeout::After(Span::seconds(1800)),
         }
     }
 }
@@ -360,9 +437,12 @@ impl Default for Tls {
         Self {
             certificate: None,
             private_key: None,
+            key_password: None,
             certificates_by_name: Vec::new(),
             client_authorities: None,
             client_certificates: ClientCertificates::Off,
+            revocation_lists: Vec::new(),
+            chain_depth_max: Cap::Unlimited,
             minimum_version: TlsVersion::OneTwo,
             cipher_suites: Vec::new(),
             login_from: LoginFrom::DistinguishedName,
@@ -394,6 +474,10 @@ impl Default for Auth {
             default_user: "guest".to_owned(),
             default_password: Secret::new("guest"),
             default_vhost: "/".to_owned(),
+            default_user_tags: vec!["administrator".to_owned()],
+            default_configure_permission: ".*".to_owned(),
+            default_write_permission: ".*".to_owned(),
+            default_read_permission: ".*".to_owned(),
         }
     }
 }
@@ -421,6 +505,7 @@ impl Default for Disk {
     fn default() -> Self {
         Self {
             free_limit: ByteSize::bytes(50_000_000),
+            free_limit_relative: None,
         }
     }
 }
@@ -434,6 +519,10 @@ impl Default for Limits {
             max_message_size: ByteSize::mib(16),
             max_connections: 65_536,
             handshake_timeout: Span::seconds(10),
+            max_queues: Cap::Unlimited,
+            max_exchanges: Cap::Unlimited,
+            max_vhosts: Cap::Unlimited,
+            vhost_defaults: Vec::new(),
         }
     }
 }
@@ -453,6 +542,7 @@ impl Default for Quorum {
             delayed_retry_jitter: 0,
             expire_anywhere: false,
             poison_loop_returns: Cap::AtMost(10),
+            relaxed_redeclaration: false,
             groups: 8,
         }
     }

@@ -17,3 +17,18 @@ pub fn give_back_freed_memory() {
         libc::malloc_trim(0);
     }
 }
+
+/// Makes the allocator return blocks of a mebibyte or more to the system as soon as they are freed.
+/// By default it keeps up to 64 MiB for each thread. Does nothing with another allocator.
+#[allow(
+    unsafe_code,
+    reason = "it takes no pointer and asks nothing of the caller"
+)]
+pub fn free_large_blocks_at_once() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: the calls only set parameters of the allocator, under its own lock.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 2 << 20);
+    }
+}

@@ -37,7 +37,7 @@ pub use options::{Options, RECORD_BYTES_MAX};
 pub use place::{FileId, Location, Position, StoreId, StreamId, Tier};
 
 pub use disk::{BLOCK_BYTES, Disk, DiskFile, DiskLock, RealDisk, WRITE_PARTS_MAX};
-pub use freed_memory::give_back_freed_memory;
+pub use freed_memory::{free_large_blocks_at_once, give_back_freed_memory};
 pub use owner::{Ends, FlushSink, Flushed, LiveItem, Owner};
 
 pub use backup::{BackupFile, BackupImage};

@@ -51,7 +51,12 @@ impl Metadata {
         check_reserved(wanted)?;
         if let Some(current) = vhost.queue(wanted.queue.as_str()) {
             check_lock(current, wanted)?;
-            check_equivalence(current, wanted, default)?;
+            check_equivalence(
+                current,
+                wanted,
+                default,
+                self.defaults.relaxed_redeclaration,
+            )?;
             return Ok(Verdict::Exists(current.clone()));
         }
         self.check_new_queue(vhost, wanted, default)

@@ -11,6 +11,18 @@ use crate::arguments::{
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
 
+/// All that is compared when a quorum queue may be redeclared as a classic one.
+// rabbitmq: rabbit_amqqueue, perform_limited_equivalence_checks
+const COMPARED_WHEN_RELAXED: [&str; 7] = [
+    "x-dead-letter-exchange",
+    "x-dead-letter-routing-key",
+    "x-expires",
+    "x-max-length",
+    "x-max-length-bytes",
+    "x-single-active-consumer",
+    "x-message-ttl",
+];
+
 /// The chosen type is part of the stored arguments.
 // rabbitmq: x-queue-type is injected
 pub(super) fn with_type(arguments: &Table, kind: QueueKind) -> Table {
@@ -49,8 +61,18 @@ pub(super) fn check_equivalence(
     current: &QueueRecord,
     wanted: &QueueDeclaration,
     default: QueueKind,
+    is_relaxed: bool,
 ) -> Result<()> {
     let resource = || Resource::queue(&current.name, &current.vhost);
+    let received = with_default_type(&wanted.arguments, default);
+    let wants_classic =
+        received.get(QUEUE_TYPE).and_then(Value::as_str) == Some(QueueKind::Classic.name());
+    if is_relaxed && current.kind == QueueKind::Quorum && wants_classic {
+        let mut keys = COMPARED_WHEN_RELAXED.into_iter();
+        return keys.try_for_each(|key| {
+            compare_value(key, received.get(key), current.arguments.get(key), resource)
+        });
+    }
     if !wanted.exclusive {
         compare_flag("durable", wanted.durable, current.durable, resource)?;
     }
@@ -60,7 +82,6 @@ pub(super) fn check_equivalence(
         current.auto_delete,
         resource,
     )?;
-    let received = with_default_type(&wanted.arguments, default);
     for key in compared_arguments(current.kind) {
         let (received, current) = (received.get(key), current.arguments.get(key));
         if key == QUEUE_TYPE && is_same(received, current) {

@@ -304,6 +304,7 @@ impl Gate {
             return Admission::Wait;
         }
         state.depart(now, load);
+        state.turns.note_admitted(now);
         self.note(node, queue, now, &mut state);
         if state.fullness.is_overfull() {
             self.hold(node, queue, &mut state, holder);
@@ -545,7 +546,7 @@ impl Gate {
         }
         if can_publish && needs_grants {
             state.take_granted(node, queue, now, &mut released);
-            released.reports = state.take_reports();
+            released.reports = state.take_reports(now);
         } else if can_publish {
             state.take_round_robin(node, queue, now, &mut released);
         }

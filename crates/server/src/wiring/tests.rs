@@ -50,13 +50,49 @@ fn with(key: &str, value: &str) -> Settings {
 /// The tests of the running program, and those of clusters.
 const PROGRAM: &str = include_str!("../../tests/program/main.rs");
 const RELOAD: &str = include_str!("../../tests/program/reload.rs");
+const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/members.rs");
 const ROSTER: &str = include_str!("../../../../integration-tests/cluster/roster.rs");
 
 /// Keys that act only together with others, or where they are read: the test that sees each one act.
-const SEEN_BY: [(&str, &str, &str); 17] = [
+const SEEN_BY: &[(&str, &str, &str)] = &[
+    (
+        "listeners.additional_amqp",
+        MIGRATION,
+        "every_listener_of_the_file_is_opened",
+    ),
+    (
+        "listeners.additional_amqps",
+        MIGRATION,
+        "every_listener_of_the_file_is_opened",
+    ),
+    (
+        "limits.vhost_defaults",
+        MIGRATION,
+        "virtual_hosts_get_the_default_limits",
+    ),
+    (
+        "auth.default_user_tags",
+        MIGRATION,
+        "the_first_user_gets_the_tags_and_permissions_of_the_file",
+    ),
+    (
+        "auth.default_configure_permission",
+        MIGRATION,
+        "the_first_user_gets_the_tags_and_permissions_of_the_file",
+    ),
+    (
+        "auth.default_write_permission",
+        MIGRATION,
+        "the_first_user_gets_the_tags_and_permissions_of_the_file",
+    ),
+    (
+        "auth.default_read_permission",
+        MIGRATION,
+        "the_first_user_gets_the_tags_and_permissions_of_the_file",
+    ),
     (
         "listeners.amqp",
         PROGRAM,
@@ -144,6 +180,23 @@ const SEEN_BY: [(&str, &str, &str); 17] = [
     ),
 ];
 
+/// The options of both kinds of TLS listener. They exist only with a certificate and a key.
+fn tls_with_files(settings: &Settings) -> [Option<(Option<String>, TlsOptions)>; 2] {
+    let mut settings = settings.clone();
+    settings.listeners.management_tls = Listen::Everywhere(0);
+    for file in [
+        &mut settings.tls.certificate,
+        &mut settings.tls.private_key,
+        &mut settings.management_tls.certificate,
+        &mut settings.management_tls.private_key,
+    ] {
+        file.get_or_insert_with(|| "file".into());
+    }
+    // The debug form of the options must not show the password.
+    [tls_options(&settings), https_options(&settings)]
+        .map(|options| options.map(|options| (options.key_password.clone(), options)))
+}
+
 /// Everything that the parts of the broker are given, in one text.
 fn told(settings: &Settings) -> String {
     let first = first_user(settings, |_| None).expect("no variables");
@@ -151,11 +204,19 @@ fn told(settings: &Settings) -> String {
     let (door, _) = management::reload_door();
     let broker = broker_options(settings);
     format!(
-        "{:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
+        "{:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
         amqp_options(settings),
         {
             let options = management_options(settings, &[], door.clone());
-            (options.path_prefix, options.metrics_per_object)
+            (
+                (options.path_prefix, options.metrics_per_object),
+                (
+                    options.metrics_need_login,
+                    options.cors.allow_origins,
+                    options.cors.max_age_s,
+                ),
+                tls_with_files(settings),
+            )
         },
         (auth.mechanisms, auth.loopback_users, auth.anonymous),
         (first.user, first.password, first.vhost),
@@ -188,23 +249,6 @@ fn told(settings: &Settings) -> String {
                 ..settings.clone()
             })
         ),
-        // Certificate and key make sense together only.
-        tls_options(&Settings {
-            tls: settings::Tls {
-                certificate: settings
-                    .tls
-                    .certificate
-                    .clone()
-                    .or_else(|| Some("c".into())),
-                private_key: settings
-                    .tls
-                    .private_key
-                    .clone()
-                    .or_else(|| Some("k".into())),
-                ..settings.tls.clone()
-            },
-            ..settings.clone()
-        }),
         node_name(settings),
         settings.node.product,
         management_options(settings, &[], door).product_name,
@@ -390,4 +434,12 @@ fn the_node_has_a_name_in_rabbitmqs_form() {
         "{name}"
     );
     assert_eq!(node_name(&with("node.name", "mq@one")), "mq@one");
+}
+
+#[test]
+fn the_relative_disk_limit_is_a_multiple_of_the_memory() {
+    let settings = with("disk.free_limit_relative", "1.5");
+    let limit = |memory| flow_options(&settings, memory).disk_free_limit_bytes;
+    assert_eq!(limit(Some(2 << 30)), 3 << 30);
+    assert_eq!(limit(None), 50_000_000);
 }

@@ -1,5 +1,6 @@
 //! The program from outside: options, ready line, start-up errors, signals, exit codes.
 
+mod migration;
 mod nesting;
 mod reload;
 mod stored_data;

@@ -15,7 +15,7 @@ const SIZE: &str =
     "a size: a whole number of bytes, or a number with a unit such as 64MiB or 100MB";
 const SHARE: &str =
     "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
-const SECTIONS: &str = "node, listeners, management, tls, auth, definitions, policies, storage, memory, disk, \
+const SECTIONS: &str = "node, listeners, management, tls, management_tls, auth, definitions, policies, storage, memory, disk, \
                         flow, limits, quorum, cluster, log, shutdown";
 
 #[test]
@@ -52,10 +52,6 @@ fn a_key_like_no_other_gets_the_list_of_its_section() {
     check(
         "0: 1",
         &format!("broker.yaml:1:1: unknown key `0`; valid keys are {SECTIONS}"),
-    );
-    check(
-        "log:\n  <<: {level: info}\n",
-        "broker.yaml:2:3: unknown key `log.<<`; valid keys are log.level, log.format",
     );
 }
 
@@ -346,7 +342,8 @@ fn every_fault_of_every_layer_is_told_at_once() {
              option --set nothing: expected KEY=VALUE, as in limits.heartbeat=30s\n\
              option --set limits: `limits` is a section, but found \"1\"; set its keys instead: \
              limits.frame_max, limits.channel_max, limits.heartbeat, limits.max_message_size, \
-             limits.max_connections, limits.handshake_timeout"
+             limits.max_connections, limits.handshake_timeout, limits.max_queues, \
+             limits.max_exchanges, limits.max_vhosts, limits.vhost_defaults"
         )
     );
 }

@@ -21,6 +21,9 @@ use crate::queue::Queue;
 /// How long new messages line up after the leader has said that channels are waiting.
 const CONTENTION_LIFETIME: Millis = Millis(500);
 
+/// How long an admitted message is expected to take to its queue, at most.
+const TRANSIT_MAX: Millis = Millis(1_000);
+
 /// What a gate knows about other nodes' claims on its queue's capacity.
 #[derive(Default)]
 pub(super) struct Turns {
@@ -35,6 +38,8 @@ pub(super) struct Turns {
     /// Channels whose waiting messages have changed since their last report.
     unreported: FxHashSet<HolderId>,
     contended_until: Timestamp,
+    /// Until then, messages that were admitted without a grant may be on their way to the leader.
+    unannounced_until: Timestamp,
 }
 
 /// What one look at a gate has released, and what other nodes must hear of it.
@@ -63,6 +68,11 @@ impl Turns {
         }
         self.last_ticket += 1;
         self.last_ticket
+    }
+
+    /// A message was admitted without waiting.
+    pub(super) fn note_admitted(&mut self, now: Timestamp) {
+        self.unannounced_until = now + TRANSIT_MAX;
     }
 
     /// Whether channels of other nodes are waiting for capacity.
@@ -159,7 +169,14 @@ impl GateState {
 
     /// Returns the reports that are due. A channel with an unused grant is not reported, so that it
     /// gets no further capacity while this node cannot publish.
-    pub(super) fn take_reports(&mut self) -> Vec<Report> {
+    pub(super) fn take_reports(&mut self, now: Timestamp) -> Vec<Report> {
+        // A report that overtook such messages would be granted the capacity that they will take.
+        if self.known.under_way().messages == 0 {
+            self.turns.unannounced_until = Timestamp::default();
+        }
+        if now < self.turns.unannounced_until {
+            return Vec::new();
+        }
         let Turns {
             granted,
             unreported,

@@ -1,0 +1,202 @@
+//! The program with the files of a RabbitMQ installation.
+
+use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::{Program, address_in, exchange_as, folder, http, refused, until};
+
+const LISTENERS: &str = "listeners.tcp.1 = 127.0.0.1:0\nprometheus.tcp.listener = none\n\
+                         management.listener.ip = 127.0.0.1\nmanagement.listener.port = 0\n";
+
+/// `app:pw`, as basic authentication encodes it.
+const APP: &str = "YXBwOnB3";
+
+/// The program in `directory`, configured only by a `rabbitmq.conf` with these further lines.
+fn configured(directory: &Path, lines: &str) -> Command {
+    fs::write(
+        directory.join("rabbitmq.conf"),
+        format!("{LISTENERS}{lines}"),
+    )
+    .expect("written");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_sluicemq"));
+    command
+        .env_clear()
+        .current_dir(directory)
+        .args(["--rabbitmq-conf", "rabbitmq.conf"])
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    command
+}
+
+/// Runs `check-config`, and returns its exit code and all of its output.
+fn check(mut command: Command) -> (Option<i32>, String) {
+    let output = command.arg("check-config").output().expect("it runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    (output.status.code(), text)
+}
+
+fn as_app(api: SocketAddr, method: &str, path: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(api).expect("it listens");
+    exchange_as(APP, &mut stream, method, path, "")
+}
+
+/// Writes definitions with the user `app` and the queue `jobs`, and one section replaced.
+fn write_definitions(directory: &Path, section: &str, contents: Value) {
+    let mut definitions = json!({
+        "users": [{"name": "app", "password": "pw", "tags": "administrator"}],
+        "vhosts": [{"name": "/"}],
+        "permissions": [permission("app")],
+        "queues": [{"name": "jobs", "vhost": "/"}],
+    });
+    definitions[section] = contents;
+    fs::write(directory.join("d.json"), definitions.to_string()).expect("written");
+}
+
+fn permission(user: &str) -> Value {
+    json!({"user": user, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"})
+}
+
+const LOAD: &str = "management.load_definitions = d.json";
+
+#[test]
+fn definitions_of_a_rabbitmq_conf_replace_guest_and_are_imported_at_every_start() {
+    let folder = folder();
+    write_definitions(folder.path(), "bindings", json!([]));
+    for _ in 0..2 {
+        let mut program = Program::start(configured(folder.path(), LOAD));
+        let api = program.listens("management");
+        assert_eq!(as_app(api, "GET", "/api/users/guest").0, 404);
+        assert_eq!(as_app(api, "DELETE", "/api/queues/%2F/jobs").0, 204);
+        program.signal(Signal::TERM);
+        assert!(program.end().0.success());
+    }
+}
+
+#[test]
+fn check_config_refuses_the_definitions_that_the_start_refuses() {
+    let policy = json!({"name": "p", "vhost": "/", "pattern": "(", "definition": {"expires": 1}});
+    let exchange = json!({"name": "e", "vhost": "/", "type": "unheard-of"});
+    for (section, element, named) in [
+        ("permissions", permission("nobody"), "user \"nobody\""),
+        ("policies", policy, "policy \"p\" in vhost \"/\""),
+        ("exchanges", exchange, "exchange \"e\" in vhost \"/\""),
+    ] {
+        let folder = folder();
+        write_definitions(folder.path(), section, json!([element]));
+        let checked = check(configured(folder.path(), LOAD));
+        for (code, text) in [checked, refused(configured(folder.path(), LOAD))] {
+            assert_eq!(code, Some(78), "{text}");
+            assert!(text.contains(named), "{text}");
+        }
+    }
+}
+
+#[test]
+fn check_config_only_warns_about_objects_that_the_data_directory_may_have() {
+    let folder = folder();
+    Program::start(configured(folder.path(), "")).ready();
+    let definitions = json!({"permissions": [permission("guest")]});
+    fs::write(folder.path().join("d.json"), definitions.to_string()).expect("written");
+    let (code, text) = check(configured(folder.path(), LOAD));
+    assert_eq!(code, Some(0), "{text}");
+    assert!(
+        text.contains("warning: permissions of user \"guest\""),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_first_user_gets_the_tags_and_permissions_of_the_file() {
+    let folder = folder();
+    let lines = "default_user = $(NAME)\ndefault_pass = $(PASSWORD)\n\
+                 default_user_tags.administrator = false\ndefault_user_tags.management = true\n\
+                 default_permissions.configure = ^c\ndefault_permissions.write = ^w\n\
+                 default_permissions.read = ^r";
+    let mut first = configured(folder.path(), lines);
+    first.env("NAME", "app").env("PASSWORD", "pw");
+    let mut program = Program::start(first);
+    let (_, body) = as_app(program.listens("management"), "GET", "/api/whoami");
+    assert!(body.contains(r#""tags":["management"]"#), "{body}");
+    drop(program);
+
+    // Only an administrator can read permissions.
+    let mut second = configured(folder.path(), "");
+    second.env("RABBITMQ_DEFAULT_USER", "guest");
+    let mut program = Program::start(second);
+    let (_, body) = http(
+        program.listens("management"),
+        "GET",
+        "/api/permissions/%2F/app",
+        "",
+    );
+    let found: Value = serde_json::from_str(&body).expect("JSON");
+    for (field, pattern) in [("configure", "^c"), ("write", "^w"), ("read", "^r")] {
+        assert_eq!(found[field], pattern, "{body}");
+    }
+}
+
+#[test]
+fn every_listener_of_the_file_is_opened() {
+    let folder = folder();
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    let certificate = parameters.self_signed(&key).expect("signed");
+    fs::write(folder.path().join("c.pem"), certificate.pem()).expect("written");
+    fs::write(folder.path().join("k.pem"), key.serialize_pem()).expect("written");
+    let https = "management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = 0\n\
+                 management.ssl.certfile = c.pem\nmanagement.ssl.keyfile = k.pem\n";
+    let amqp = "listeners.tcp.2 = 127.0.0.1:0\nlisteners.ssl.1 = 127.0.0.1:0\n\
+                listeners.ssl.2 = 127.0.0.1:0\nssl_options.certfile = c.pem\n\
+                ssl_options.keyfile = k.pem\n";
+    for (lines, listeners) in [
+        (https, vec!["management", "management_tls"]),
+        (
+            amqp,
+            vec!["amqp", "additional_amqp", "amqps", "additional_amqps"],
+        ),
+    ] {
+        let mut program = Program::start(configured(folder.path(), lines));
+        let ready = program.line_with("ready amqp=");
+        for listener in listeners {
+            let address = address_in(&ready, listener).unwrap_or_else(|| panic!("{ready}"));
+            TcpStream::connect(address).expect("it listens");
+        }
+    }
+}
+
+#[test]
+fn an_unsupported_security_setting_fails_the_check_and_is_logged_as_an_error() {
+    let folder = folder();
+    let lines = "auth_backends.1 = ldap";
+    let (code, text) = check(configured(folder.path(), lines));
+    assert_eq!(code, Some(78), "{text}");
+    assert!(text.contains("auth_backends.1 is NOT SUPPORTED"), "{text}");
+    assert!(!text.contains("is valid"), "{text}");
+    let mut program = Program::start(configured(folder.path(), lines));
+    let line = program.line_with("auth_backends.1");
+    assert!(line.contains("ERROR"), "{line}");
+    program.ready();
+}
+
+#[test]
+fn virtual_hosts_get_the_default_limits() {
+    let folder = folder();
+    let lines = "default_limits.vhosts.1.pattern = ^tenant\n\
+                 default_limits.vhosts.1.max_queues = 7\nvhost_max = 2";
+    let mut program = Program::start(configured(folder.path(), lines));
+    let api = program.listens("management");
+    assert_eq!(http(api, "PUT", "/api/vhosts/tenant", "{}").0, 201);
+    let limits = |path: &str| http(api, "GET", path, "").1;
+    until(
+        || limits("/api/vhost-limits/tenant"),
+        |body| body.contains(r#""max-queues":7"#),
+    );
+    assert!(!limits("/api/vhost-limits/%2F").contains("max-queues"));
+    assert!(http(api, "PUT", "/api/vhosts/third", "{}").0 >= 400);
+}

@@ -1,0 +1,139 @@
+//! Combines the keys about logins, the first user, CORS, definitions and virtual host limits.
+
+use std::collections::BTreeMap;
+
+use serde_yaml::{Mapping, Value};
+
+use super::last_value;
+use super::report::{Report, Understood};
+use super::translation::Translation;
+use crate::check::MECHANISMS;
+use crate::layer::Source;
+use crate::scalar::Cap;
+
+pub(super) fn translate(conf: &mut Translation<'_>, report: &mut Report) {
+    mechanisms(conf);
+    backends(conf);
+    loopback_users(conf, report);
+    user_tags(conf);
+    cors_origins(conf);
+    vhost_limits(conf);
+    // RabbitMQ imports the definitions at every start, unless it is told otherwise.
+    if let Some(index) = conf.setter("definitions.path")
+        && conf.setter("definitions.skip_if_unchanged").is_none()
+    {
+        conf.set(index, "definitions.skip_if_unchanged", false.into());
+    }
+}
+
+fn mechanisms(conf: &mut Translation<'_>) {
+    let listed = conf.all("auth_mechanisms.*");
+    let mut names = Vec::new();
+    for index in &listed {
+        let name = conf.value(*index).to_ascii_uppercase();
+        match MECHANISMS.contains(&name.as_str()) {
+            true => names.push(name),
+            false => conf.outcomes[*index] = Understood::Unsupported("it is not offered"),
+        }
+    }
+    if let Some(first) = listed.first() {
+        conf.set(*first, "auth.mechanisms", names.into());
+    }
+}
+
+/// If the chain also admits internal users on their own, ignoring another backend admits fewer
+/// users than the file does, not more.
+fn backends(conf: &mut Translation<'_>) {
+    let entries = conf.entries;
+    let position = |index: usize| &entries[index].words[1];
+    let (internal, others): (Vec<usize>, Vec<usize>) = conf
+        .all("auth_backends.**")
+        .into_iter()
+        .partition(|index| matches!(conf.outcomes[*index], Understood::NotNeeded(_)));
+    let stands_alone = |index: &usize| {
+        others
+            .iter()
+            .all(|other| position(*other) != position(*index))
+    };
+    if internal.iter().any(stands_alone) {
+        for index in others {
+            conf.outcomes[index] = Understood::Unsupported("only internal users can log in");
+        }
+    }
+}
+
+fn loopback_users(conf: &mut Translation<'_>, report: &mut Report) {
+    const KEY: &str = "auth.loopback_users";
+    let listed = conf.all("loopback_users.*");
+    let mut users = Vec::new();
+    for index in &listed {
+        let (word, value) = (conf.last_word(*index), conf.value(*index));
+        if word.parse::<u16>().is_ok() && super::values::is_true(value).is_err() {
+            users.push(value);
+        } else if conf.is_true(*index) {
+            users.push(word);
+        }
+    }
+    let none = conf.find_none("loopback_users");
+    let Some(index) = listed.first().copied().or(none) else {
+        return;
+    };
+    // The container image's broker.yaml empties the list, which the operator may not know.
+    if let Some((Value::Sequence(kept), Source::File { path, .. })) = last_value(conf.later, KEY)
+        && users.iter().any(|user| !kept.contains(&Value::from(*user)))
+    {
+        let text = format!(
+            "loopback_users is overridden by {KEY} in {}, which leaves the broker less protected; \
+             list the same users there, or in SLUICEMQ__AUTH__LOOPBACK_USERS",
+            path.display()
+        );
+        report.error(&conf.entries[index].origin, &text, &[]);
+    }
+    conf.set(index, KEY, users.into());
+}
+
+fn user_tags(conf: &mut Translation<'_>) {
+    let listed = conf.all("default_user_tags.*");
+    let mut tags = Vec::new();
+    for index in &listed {
+        if conf.is_true(*index) {
+            tags.push(conf.last_word(*index));
+        }
+    }
+    if let Some(first) = listed.first() {
+        conf.set(*first, "auth.default_user_tags", tags.into());
+    }
+}
+
+fn cors_origins(conf: &mut Translation<'_>) {
+    let listed = conf.all("management.cors.allow_origins.*");
+    let none = conf.find_none("management.cors.allow_origins");
+    if let Some(first) = listed.first().or(none.as_ref()) {
+        let origins: Value = listed.iter().map(|index| conf.value(*index)).collect();
+        conf.set(*first, "management.cors_allow_origins", origins);
+    }
+}
+
+fn vhost_limits(conf: &mut Translation<'_>) {
+    let entries = conf.entries;
+    let mut rules: BTreeMap<&str, Mapping> = BTreeMap::new();
+    let mut first = None;
+    for field in ["pattern", "max_connections", "max_queues"] {
+        for index in conf.all(&format!("default_limits.vhosts.*.{field}")) {
+            let value = conf.value(index);
+            if field != "pattern" {
+                let limit = value.parse::<Cap>().map_err(|_| "a whole number");
+                if conf.checked(index, limit).is_none() {
+                    continue;
+                }
+            }
+            first = first.or(Some(index));
+            let rule = rules.entry(entries[index].words[2].as_str()).or_default();
+            rule.insert(field.into(), value.into());
+        }
+    }
+    if let Some(index) = first {
+        let rules: Value = rules.into_values().map(Value::Mapping).collect();
+        conf.set(index, "limits.vhost_defaults", rules);
+    }
+}

@@ -1,0 +1,183 @@
+//! The `RABBITMQ_` environment variables. They override `rabbitmq.conf`, but not `broker.yaml`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use super::listeners::{AMQP, AMQPS, HTTP, HTTPS, address_text};
+use super::report::Report;
+use super::syntax::Entry;
+use super::{erlang_terms, last_value};
+use crate::error::{Fault, Origin};
+use crate::keys::Keys;
+use crate::layer::{self, Layer, Source};
+use crate::load::read_text;
+use crate::scalar::Listen;
+
+/// Variables that the program reads for its first user.
+const FIRST_USER: [&str; 3] = [
+    "RABBITMQ_DEFAULT_USER",
+    "RABBITMQ_DEFAULT_PASS",
+    "RABBITMQ_DEFAULT_VHOST",
+];
+
+/// Variables that hold Erlang's command line, where `-APPLICATION KEY VALUE` sets a key.
+const ERLANG_ARGUMENTS: [&str; 2] = [
+    "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
+    "RABBITMQ_SERVER_START_ARGS",
+];
+
+/// The `RABBITMQ_` variables that have not been used yet.
+pub(super) struct Environment<'a>(BTreeMap<&'a str, &'a str>);
+
+impl<'a> Environment<'a> {
+    pub(super) fn new(variables: &'a [(OsString, OsString)]) -> Self {
+        let variables = variables
+            .iter()
+            .filter_map(|(name, value)| Some((name.to_str()?, value.to_str()?)))
+            .filter(|(name, value)| name.starts_with("RABBITMQ_") && !value.is_empty());
+        Self(variables.collect())
+    }
+
+    /// Returns a variable's value, and marks the variable as used.
+    pub(super) fn take(&mut self, name: &str) -> Option<&'a str> {
+        self.0.remove(name)
+    }
+
+    /// Returns the settings on Erlang's command line, under their names in `rabbitmq.conf`.
+    pub(super) fn erlang_arguments(&mut self, report: &mut Report) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for variable in ERLANG_ARGUMENTS {
+            let Some(text) = self.0.get(variable).copied() else {
+                continue;
+            };
+            let origin = Origin::Variable(variable.to_owned());
+            let words: Vec<&str> = text.split_whitespace().collect();
+            let mut application = "";
+            let mut rest = words.as_slice();
+            while let [word, after @ ..] = rest {
+                rest = after;
+                if word.starts_with(['-', '+']) {
+                    application = word.strip_prefix('-').unwrap_or_default();
+                    continue;
+                }
+                if !application.starts_with("rabbit") {
+                    continue;
+                }
+                let (term, after) = first_term(rest);
+                rest = after;
+                self.0.remove(variable);
+                match conf_setting(application, word, &term) {
+                    Some((name, value)) => entries.push(Entry::new(name, value, origin.clone())),
+                    None => {
+                        let what = format!("-{application} {word}");
+                        erlang_terms::report_settings(&origin, &what, &what, report);
+                    }
+                }
+            }
+        }
+        entries
+    }
+
+    /// Adds a layer for each variable that stands for a key, and returns the unsupported ones.
+    /// With the suffix `_FILE`, a variable names a file that holds the value.
+    pub(super) fn finish(
+        self,
+        keys: &Keys,
+        layers: &mut Vec<Layer>,
+        report: &mut Report,
+        faults: &mut Vec<Fault>,
+    ) -> Vec<String> {
+        let mut unknown = Vec::new();
+        for (name, value) in self.0 {
+            let plain = name.strip_suffix("_FILE").unwrap_or(name);
+            let key = match plain {
+                "RABBITMQ_NODENAME" => "node.name",
+                "RABBITMQ_NODE_IP_ADDRESS" | "RABBITMQ_NODE_PORT" => AMQP,
+                "RABBITMQ_ERLANG_COOKIE" => "cluster.secret",
+                _ if FIRST_USER.contains(&plain) => continue,
+                _ => {
+                    report_tls_variable(name, report);
+                    unknown.push(name.to_owned());
+                    continue;
+                }
+            };
+            let value = match name == plain {
+                true => Some(value.to_owned()),
+                false => read_text(Path::new(value), faults)
+                    .map(|text| text.trim_end_matches(['\r', '\n']).to_owned()),
+            };
+            let Some(mut value) = value else { continue };
+            if key == AMQP {
+                value = amqp_listener(layers, plain, value);
+            }
+            let source = Source::Variable(name.to_owned());
+            layers.push(layer::from_text(keys, source, key, &value, faults));
+        }
+        unknown
+    }
+}
+
+/// Changes the address or the port of the AMQP listener, and keeps the other.
+fn amqp_listener(layers: &[Layer], variable: &str, value: String) -> String {
+    let current = last_value(layers, AMQP).and_then(|(value, _)| value.as_str()?.parse().ok());
+    let (ip, port) = match current {
+        Some(Listen::At(address)) => (Some(address.ip().to_string()), address.port()),
+        Some(Listen::Everywhere(port)) => (None, port),
+        Some(Listen::Off) | None => (None, 5672),
+    };
+    match (variable, ip) {
+        ("RABBITMQ_NODE_PORT", Some(ip)) if value.parse::<u16>().is_ok() => {
+            address_text(&ip, &value)
+        }
+        ("RABBITMQ_NODE_PORT", _) => value,
+        _ if value == "auto" => port.to_string(),
+        _ => address_text(&value, &port.to_string()),
+    }
+}
+
+/// RabbitMQ's image configured TLS from these variables until version 3.8.
+fn report_tls_variable(name: &str, report: &mut Report) {
+    let (key, closes): (&str, &[&'static str]) = match name {
+        "RABBITMQ_SSL_CERTFILE" => ("ssl_options", &[AMQPS]),
+        "RABBITMQ_MANAGEMENT_SSL_CERTFILE" => ("management.ssl", &[HTTP, HTTPS]),
+        _ => return,
+    };
+    let text = format!(
+        "the variable is not supported, which leaves the broker less protected; unset it and set \
+         {key}.certfile and its related keys in rabbitmq.conf"
+    );
+    report.error(&Origin::Variable(name.to_owned()), &text, closes);
+}
+
+/// Joins words until their brackets are balanced. Returns the term and the remaining words.
+fn first_term<'w>(words: &'w [&'w str]) -> (String, &'w [&'w str]) {
+    let (mut opened, mut closed) = (0, 0);
+    let last = words.iter().position(|word| {
+        opened += word.matches(['[', '{']).count();
+        closed += word.matches([']', '}']).count();
+        opened <= closed
+    });
+    let (term, rest) = words.split_at(last.map_or(words.len(), |last| last + 1));
+    (term.join(" "), rest)
+}
+
+/// Returns the key and value that `rabbitmq.conf` has for an application's setting.
+fn conf_setting(application: &str, key: &str, term: &str) -> Option<(String, String)> {
+    let value = term.trim_matches(['\'', '"', '\\', '<', '>']);
+    if (application, key, value) == ("rabbit", "loopback_users", "[]") {
+        return Some((key.to_owned(), "none".to_owned()));
+    }
+    if value.starts_with(['[', '{']) {
+        return None;
+    }
+    let name = match (application, key) {
+        ("rabbit", "disk_free_limit") => format!("{key}.absolute"),
+        ("rabbit", "vm_memory_high_watermark") => format!("{key}.relative"),
+        ("rabbit", _) => key.to_owned(),
+        ("rabbitmq_management", _) => format!("management.{key}"),
+        ("rabbitmq_prometheus", _) => format!("prometheus.{key}"),
+        _ => return None,
+    };
+    Some((name, value.to_owned()))
+}

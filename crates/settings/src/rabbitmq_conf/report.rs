@@ -1,0 +1,119 @@
+//! What the operator is told about RabbitMQ's configuration.
+
+use std::fmt;
+
+use crate::error::Origin;
+
+/// One setting of a `rabbitmq.conf`. It prints as a sentence that says how the setting is used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfLine {
+    /// The file and line, or the environment variable, that has the setting.
+    pub origin: Origin,
+    /// The line, from 1; 0 for a setting from the environment.
+    pub line: usize,
+    /// The key as it was written.
+    pub name: String,
+    /// How the setting is used.
+    pub understood: Understood,
+}
+
+/// How a setting of a `rabbitmq.conf` is used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Understood {
+    /// It is applied as this key.
+    As(&'static str),
+    /// It is irrelevant, for this reason.
+    NotNeeded(&'static str),
+    /// The key is unknown and is ignored.
+    Unknown,
+    /// It is not supported and is ignored, with this consequence.
+    Unsupported(&'static str),
+    /// It is not supported, and the broker is less protected without it.
+    Unprotected {
+        /// The consequence.
+        why: &'static str,
+        /// The keys of the listeners that stay closed because of it.
+        closes: &'static [&'static str],
+    },
+}
+
+/// Something in RabbitMQ's configuration that the broker does not follow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// Whether the broker is less protected than the configuration asks.
+    pub is_error: bool,
+    /// The place, the cause and the consequence.
+    pub text: String,
+}
+
+impl ConfLine {
+    /// Returns the finding for an unsupported setting; `None` if it is applied or irrelevant.
+    pub fn finding(&self) -> Option<Finding> {
+        let is_error = match self.understood {
+            Understood::As(_) | Understood::NotNeeded(_) => return None,
+            Understood::Unknown | Understood::Unsupported(_) => false,
+            Understood::Unprotected { .. } => true,
+        };
+        let text = self.to_string();
+        Some(Finding { is_error, text })
+    }
+}
+
+impl fmt::Display for ConfLine {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        match &self.origin {
+            Origin::File { path, .. } => write!(f, "{}:{}", path.display(), self.line)?,
+            other => write!(f, "{other}")?,
+        }
+        write!(f, ": {} ", self.name)?;
+        match self.understood {
+            Understood::As(key) => write!(f, "maps to {key}"),
+            Understood::NotNeeded(why) => write!(f, "is ignored: {why}"),
+            Understood::Unknown => f.write_str("is NOT SUPPORTED and is ignored: unknown key"),
+            Understood::Unsupported(why) => write!(f, "is NOT SUPPORTED and is ignored: {why}"),
+            Understood::Unprotected { why, closes } => write!(
+                f,
+                "is NOT SUPPORTED, which leaves the broker less protected: {why}; remove the \
+                 setting to accept this{}",
+                closure_text(closes)
+            ),
+        }
+    }
+}
+
+fn closure_text(listeners: &[&str]) -> String {
+    let closed = |listener| format!("; {listener} stays closed unless another source sets it");
+    listeners.iter().map(closed).collect()
+}
+
+/// Findings that belong to no single setting, and the listeners that must stay closed.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) findings: Vec<Finding>,
+    pub(super) closed: Vec<(Origin, &'static str)>,
+}
+
+impl Report {
+    pub(super) fn warn(&mut self, origin: &Origin, text: &str) {
+        self.findings.push(Finding {
+            is_error: false,
+            text: format!("{origin}: {text}"),
+        });
+    }
+
+    pub(super) fn error(&mut self, origin: &Origin, text: &str, closes: &[&'static str]) {
+        self.findings.push(Finding {
+            is_error: true,
+            text: format!("{origin}: {text}{}", closure_text(closes)),
+        });
+        self.close(origin, closes);
+    }
+
+    pub(super) fn close(&mut self, origin: &Origin, listeners: &[&'static str]) {
+        for listener in listeners {
+            if self.closed.iter().all(|(_, closed)| closed != listener) {
+                self.closed.push((origin.clone(), *listener));
+            }
+        }
+    }
+}

@@ -1,0 +1,438 @@
+//! RabbitMQ's configuration, loaded as a whole.
+
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use super::syntax::{Statement, statements};
+use crate::*;
+
+/// A directory like `/etc/rabbitmq`, with the sources that read it.
+struct Setup {
+    directory: TempDir,
+    sources: Sources,
+}
+
+fn conf(text: &str) -> Setup {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let sources = Sources {
+        rabbitmq_conf: Some(directory.path().to_owned()),
+        ..Sources::default()
+    };
+    Setup { directory, sources }.file("rabbitmq.conf", text)
+}
+
+impl Setup {
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn file(self, name: &str, text: &str) -> Self {
+        let path = self.path(name);
+        fs::create_dir_all(path.parent().expect("a parent")).expect("created");
+        fs::write(path, text).expect("written");
+        self
+    }
+
+    fn variable(mut self, name: &str, value: &str) -> Self {
+        self.sources.variables.push((name.into(), value.into()));
+        self
+    }
+
+    fn set(mut self, assignment: &str) -> Self {
+        let assignment = Assignment::Set(assignment.to_owned());
+        self.sources.assignments.push(assignment);
+        self
+    }
+
+    fn loaded(&self) -> Loaded {
+        load(&self.sources).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Returns the keys that differ from their defaults, as `KEY = VALUE; KEY = VALUE`.
+    fn changed(&self) -> String {
+        let changed = self.loaded().changed.into_iter();
+        let lines: Vec<String> = changed
+            .map(|c| format!("{} = {}", c.key, c.value))
+            .collect();
+        lines.join("; ")
+    }
+
+    /// Returns for each finding whether it is an error.
+    fn severities(&self) -> Vec<bool> {
+        let findings = self.loaded().findings().into_iter();
+        findings.map(|finding| finding.is_error).collect()
+    }
+
+    fn error(&self) -> String {
+        load(&self.sources).expect_err("an error").to_string()
+    }
+}
+
+const TLS: &str = "listeners.ssl.default = 5671\nssl_options.certfile = /c.pem\n\
+                   ssl_options.keyfile = /k.pem\nssl_options.cacertfile = /ca.pem\n\
+                   ssl_options.verify = verify_peer\n";
+
+#[test]
+fn settings_are_applied_in_rabbitmqs_notation() {
+    for (text, changed) in [
+        ("heartbeat = 30 # seconds", "limits.heartbeat = 30s"),
+        ("# first\rheartbeat = 0\r", "limits.heartbeat = off"),
+        ("heartbeat = x\nheartbeat = 5", "limits.heartbeat = 5s"),
+        (
+            "vm_memory_high_watermark.absolute = 1073741824",
+            "memory.high_watermark = 1GiB",
+        ),
+        (
+            "vm_memory_high_watermark.absolute = 2gb\ndisk_free_limit.absolute = 500mb",
+            "memory.high_watermark = 2GB; disk.free_limit = 500MB",
+        ),
+        (
+            "vm_memory_high_watermark.absolute = 1GB\nvm_memory_high_watermark.relative = 0.4",
+            "memory.high_watermark = 1GB",
+        ),
+        (
+            "vm_memory_high_watermark.relative = 0.4\nvm_memory_high_watermark.absolute = 1Gi",
+            "memory.high_watermark = 1GiB",
+        ),
+        (
+            "disk_free_limit.relative = 1.5",
+            "disk.free_limit_relative = 1.5",
+        ),
+        (
+            "channel_max = 0\nconnection_max = infinity\nframe_max = 0",
+            "limits.frame_max = 16MiB; limits.channel_max = 65535; limits.max_connections = 1000000",
+        ),
+        (
+            "max_connections = 500\nmax_channels_per_connection = 64",
+            "limits.channel_max = 64; limits.max_connections = 500",
+        ),
+        (
+            "vhost_max = 9\ncluster_queue_limit = infinity",
+            "limits.max_vhosts = 9",
+        ),
+        (
+            "consumer_timeout = 31622400000000",
+            "quorum.consumer_timeout = off",
+        ),
+        ("log.console.level = notice", ""),
+        (
+            "log.console.level = alert\nlog.file.level = debug",
+            "log.level = error",
+        ),
+        ("loopback_users.guest = False", "auth.loopback_users = []"),
+        ("loopback_users = none", "auth.loopback_users = []"),
+        (
+            "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration = true",
+            "quorum.relaxed_redeclaration = true",
+        ),
+        (
+            "prometheus.authentication.enabled = true",
+            "management.metrics_need_login = true",
+        ),
+        ("listeners.tcp.1 = ::1:5672", "listeners.amqp = [::1]:5672"),
+        ("listeners.tcp.1 = :::5672", "listeners.amqp = [::]:5672"),
+        (
+            "listeners.tcp.1 = 0.0.0.0:5672\nlisteners.tcp.2 = :::5672",
+            "listeners.amqp = [::]:5672",
+        ),
+        (
+            "listeners.tcp = none\nlisteners.tcp.1 = 5673",
+            "listeners.amqp = off",
+        ),
+        (
+            "management.listener.ip = 127.0.0.1\nmanagement.listener.port = 18080",
+            "listeners.management = 127.0.0.1:18080",
+        ),
+        (
+            "management.tcp.ip = 127.0.0.1",
+            "listeners.management = 127.0.0.1:15672",
+        ),
+        ("prometheus.tcp.ip = ::1", "listeners.metrics = [::1]:15692"),
+        (
+            "management.load_definitions = /d.json",
+            "definitions.path = /d.json; definitions.skip_if_unchanged = false",
+        ),
+        (
+            "load_definitions = /d.json\ndefinitions.skip_if_unchanged = true",
+            "definitions.path = /d.json",
+        ),
+        (
+            "auth_backends.1 = internal\nproxy_protocol = false\nlog.file = false",
+            "",
+        ),
+    ] {
+        let setup = conf(text);
+        assert_eq!(setup.changed(), changed, "{text}");
+        assert!(setup.severities().is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn keys_with_several_entries_become_lists() {
+    let setup = conf(
+        "listeners.tcp.1 = 127.0.0.1:5672\nlisteners.tcp.2 = 127.0.0.1:5673\n\
+         auth_mechanisms.2 = PLAIN\nauth_mechanisms.1 = EXTERNAL\n\
+         loopback_users.first\\.last = true\nanonymous_login_user = none\n\
+         management.cors.allow_origins.1 = *\nmanagement.cors.max_age = 60",
+    );
+    let settings = setup.loaded().settings;
+    assert_eq!(settings.listeners.amqp.to_string(), "127.0.0.1:5672");
+    assert_eq!(
+        settings.listeners.additional_amqp[0].to_string(),
+        "127.0.0.1:5673"
+    );
+    assert_eq!(settings.auth.mechanisms, ["EXTERNAL", "PLAIN"]);
+    assert_eq!(settings.auth.loopback_users, ["first.last"]);
+    assert_eq!(settings.auth.anonymous_user, None);
+    assert_eq!(settings.management.cors_allow_origins, ["*"]);
+    assert_eq!(settings.management.cors_max_age.as_ms(), Some(60_000));
+}
+
+#[test]
+fn comments_and_quotes_follow_rabbitmqs_grammar() {
+    for (written, value) in [
+        ("5673 # ours", "5673"),
+        ("se#cret", "se"),
+        ("'se#cret'# ours", "se#cret"),
+        ("''", ""),
+        ("'.*", "'.*"),
+        ("a'b=c", "a'b=c"),
+        ("'two\nlines'", "two\nlines"),
+        ("\"a b\"", "\"a b\""),
+    ] {
+        let (name, value) = ("key".to_owned(), value.to_owned());
+        let found = statements(&format!("\nkey = {written}\n"));
+        assert_eq!(found, [(2, Statement::Setting { name, value })]);
+    }
+    assert_eq!(statements("key = 'a'b"), [(1, Statement::Invalid)]);
+}
+
+#[test]
+fn values_can_refer_to_variables_keys_and_files() {
+    let setup = conf(
+        "default_user = $(NAME)\ndefault_pass = $(<password)\n\
+         default_vhost = $(default_user)-$(STAGE)",
+    )
+    .variable("NAME", "billing")
+    .variable("STAGE", "$(NAME)#")
+    .file("password", "from a file\n");
+    let auth = setup.loaded().settings.auth;
+    assert_eq!(auth.default_user, "billing");
+    assert_eq!(auth.default_password.reveal(), "from a file");
+    assert_eq!(auth.default_vhost, "billing-$(NAME)#");
+}
+
+#[test]
+fn errors_name_the_line_and_the_key_as_written() {
+    for (text, expected) in [
+        (
+            "# one\nheartbeat = soon",
+            "rabbitmq.conf:2:1: `heartbeat`: found \"soon\"",
+        ),
+        ("channel_max = many", "`channel_max`: found \"many\""),
+        ("frame_max = 100", "`frame_max` is 100; it must be from"),
+        (
+            "default_pass = $(NOPE)",
+            "`default_pass`: the environment variable NOPE is not set",
+        ),
+        (
+            "default_pass = encrypted:hunter2",
+            "`default_pass`: found (hidden)",
+        ),
+        (
+            "default_pass hunter2",
+            "rabbitmq.conf:1:1: the line is not a valid setting",
+        ),
+        (
+            "cluster_name = $(cluster_name)",
+            "more than 64 substitutions",
+        ),
+        ("include rabbitmq.conf", "nested more than 16 levels"),
+        (
+            "listeners.tcp.1 = somewhere:5672",
+            "`listeners.tcp.1`: found",
+        ),
+        ("loopback_users.guest = no", "expected true or false"),
+        (
+            "ssl_options.verify = verify_pear",
+            "expected verify_peer or verify_none",
+        ),
+        (
+            "ssl_options.verify = verify_peer",
+            "needs ssl_options.cacertfile",
+        ),
+        (
+            "default_permissions.read = (",
+            "`default_permissions.read` is (",
+        ),
+        (
+            "management.listener.port = 15671\nmanagement.listener.ssl = true",
+            "`management.listener.ssl`: this needs management.listener.ssl_opts.certfile",
+        ),
+    ] {
+        let error = conf(text).error();
+        assert!(
+            error.contains(expected) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    let error = conf(&"a = b\n".repeat(4097)).error();
+    assert!(error.contains("more than 4096 settings"), "{error}");
+}
+
+#[test]
+fn includes_and_conf_d_are_read_in_order() {
+    let setup = conf("heartbeat = 1\ninclude more/*.conf\nchannel_max = 3\nconnection_max = 1")
+        .file(
+            "more/a.conf",
+            "heartbeat = 25\nchannel_max = 2\nload_definitions = d.json",
+        )
+        .file("more/d.json", "{}")
+        .file("conf.d/20-more.conf", "connection_max = 20")
+        .file("conf.d/readme.txt", "no setting");
+    let settings = setup.loaded().settings;
+    let limits = settings.limits;
+    assert_eq!(limits.heartbeat.as_ms(), Some(25_000));
+    assert_eq!((limits.channel_max, limits.max_connections), (3, 20));
+    assert_eq!(settings.definitions.path, Some(setup.path("more/d.json")));
+    assert_eq!(conf("include missing.conf").severities(), [false]);
+}
+
+#[test]
+fn https_replaces_the_plain_listener_and_has_its_own_options() {
+    for own in [
+        "management.ssl.certfile = /h.pem\nmanagement.ssl.keyfile = /h.key",
+        "management.listener.port = 15671\nmanagement.listener.ssl = true\n\
+         management.listener.ssl_opts.certfile = /h.pem\n\
+         management.listener.ssl_opts.keyfile = /h.key",
+    ] {
+        let alone = conf(own).loaded().settings;
+        assert_eq!(alone.listeners.management, Listen::Off);
+        assert_eq!(alone.listeners.management_tls, Listen::Everywhere(15671));
+        let text = format!("{TLS}ssl_options.fail_if_no_peer_cert = true\n{own}");
+        let both = conf(&text).loaded().settings;
+        assert_eq!(both.tls.client_certificates, ClientCertificates::Required);
+        assert_eq!(both.https().client_certificates, ClientCertificates::Off);
+        assert_eq!(both.https().certificate, Some(PathBuf::from("/h.pem")));
+    }
+}
+
+#[test]
+fn tls_options_are_applied() {
+    let setup = conf(&format!(
+        "{TLS}ssl_options.password = pw\nssl_options.depth = 2\nssl_options.crl_check = peer\n\
+         ssl_options.crl_sources.0 = dir\nssl_options.crl_sources.0.path = /crls\n\
+         ssl_options.versions.1 = tlsv1.3\nssl_options.ciphers.1 = TLS_AES_256_GCM_SHA384\n\
+         ssl_options.ciphers.2 = ECDHE-RSA-AES256-SHA384"
+    ));
+    let tls = setup.loaded().settings.tls;
+    assert_eq!(tls.key_password, Some(Secret::new("pw")));
+    assert_eq!(tls.chain_depth_max, Cap::AtMost(2));
+    assert_eq!(tls.revocation_lists, [PathBuf::from("/crls")]);
+    assert_eq!(tls.minimum_version, TlsVersion::OneThree);
+    assert_eq!(tls.cipher_suites, ["TLS_AES_256_GCM_SHA384"]);
+    assert_eq!(setup.severities(), [false], "one suite is not available");
+}
+
+#[test]
+fn a_listener_stays_closed_if_its_protection_is_not_supported() {
+    for line in [
+        "ssl_options.crl_check = true",
+        "ssl_options.psk_identity = x",
+        "ssl_options.ciphers.1 = ECDHE-RSA-AES256-SHA384",
+        "trust_store.directory = /trusted",
+    ] {
+        let setup = conf(&format!("{TLS}management.ssl.port = 15671\n{line}"));
+        assert_eq!(setup.severities(), [true], "{line}");
+        let listeners = setup.loaded().settings.listeners;
+        assert_eq!(
+            [listeners.amqps, listeners.management_tls],
+            [Listen::Off; 2],
+            "{line}"
+        );
+    }
+    let metrics = conf("prometheus.ssl.port = 15691");
+    assert_eq!(metrics.changed(), "listeners.metrics = off");
+
+    let supplied = conf(&format!("{TLS}ssl_options.crl_check = true"));
+    let supplied = supplied.set("tls.revocation_lists=/list.pem");
+    assert!(supplied.severities().is_empty());
+    assert_eq!(
+        supplied.loaded().settings.listeners.amqps,
+        Listen::Everywhere(5671)
+    );
+}
+
+#[test]
+fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
+    for (text, is_error) in [
+        ("management.something_new = 1", false),
+        ("prometheus.path = /other", false),
+        ("cluster_formation.peer_discovery_backend = k8s", false),
+        ("auth_backends.1 = ldap\nauth_backends.2 = internal", false),
+        ("auth_backends.1 = ldap", true),
+        (
+            "auth_backends.1.authn = internal\nauth_backends.1.authz = http",
+            true,
+        ),
+        ("management.disable_basic_auth = true", true),
+    ] {
+        assert_eq!(conf(text).severities(), [is_error], "{text}");
+    }
+    let mut overridden =
+        conf("loopback_users.guest = true").file("broker.yaml", "auth: {loopback_users: []}");
+    overridden.sources.file = Some(overridden.path("broker.yaml"));
+    assert_eq!(overridden.severities(), [true]);
+}
+
+#[test]
+fn erlang_files_and_missing_plugins_are_reported() {
+    let setup = conf("")
+        .file(
+            "advanced.config",
+            "% ssl_options\n[{rabbit, [{heartbeat, 5}]}].",
+        )
+        .file("enabled_plugins", "[rabbitmq_management,rabbitmq_stomp].");
+    assert_eq!(setup.severities(), [false, false]);
+    let findings = setup.loaded().findings();
+    assert!(
+        findings[0]
+            .text
+            .contains("advanced.config: the file is not read")
+    );
+    assert!(findings[1].text.contains("rabbitmq_stomp is not available"));
+
+    let text = "[{rabbit, [{tcp_listeners, [{\"127.0.0.1\", 5672}]}]}].";
+    let restricted = conf("").file("rabbitmq.config", text);
+    assert_eq!(restricted.severities(), [true]);
+    assert_eq!(restricted.changed(), "listeners.amqp = off");
+}
+
+#[test]
+fn rabbitmqs_variables_are_applied() {
+    let setup = conf("heartbeat = 1").file(
+        "other.conf",
+        "heartbeat = 2\nlisteners.tcp.1 = 127.0.0.1:5672",
+    );
+    let file = setup.path("other").display().to_string();
+    let setup = setup
+        .variable("RABBITMQ_CONFIG_FILE", &file)
+        .variable("RABBITMQ_NODE_PORT", "5673")
+        .variable(
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
+            "+S 2:2 -rabbit log_levels [{connection, error}] channel_max 7 \
+             -rabbitmq_management path_prefix \"/mq\"",
+        );
+    assert_eq!(
+        setup.changed(),
+        "listeners.amqp = 127.0.0.1:5673; management.path_prefix = /mq; limits.channel_max = 7; \
+         limits.heartbeat = 2s"
+    );
+    assert_eq!(setup.severities(), [false], "log_levels is not applied");
+    assert!(setup.loaded().unknown_variables.is_empty());
+
+    let bound = conf("").variable("RABBITMQ_NODE_IP_ADDRESS", "::1");
+    assert_eq!(bound.changed(), "listeners.amqp = [::1]:5672");
+}

@@ -1,0 +1,241 @@
+//! Turns entries into values of this broker's keys, and records how each entry was used.
+//!
+//! [`Translation::new`] applies the rule of each key. Keys that only mean something together are
+//! then combined by the modules `listeners`, `tls` and `access`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_yaml::Value;
+
+use super::last_value;
+use super::report::{ConfLine, Report, Understood};
+use super::rules::{self, Rule};
+use super::syntax::{Entry, key_matches};
+use super::values;
+use crate::error::{Fault, Origin, Problem};
+use crate::keys::Keys;
+use crate::layer::{self, Layer, Source};
+
+const OVERRIDDEN: Understood = Understood::NotNeeded("another setting takes precedence");
+
+/// Pairs of keys for the same setting, where the first wins regardless of their order.
+const PRECEDENCE: [(&str, &str); 6] = [
+    (
+        "vm_memory_high_watermark.absolute",
+        "vm_memory_high_watermark.relative",
+    ),
+    ("disk_free_limit.absolute", "disk_free_limit.relative"),
+    ("connection_max", "ranch_connection_max"),
+    ("log.console.level", "log.default.level"),
+    ("log.console.level", "log.file.level"),
+    ("log.default.level", "log.file.level"),
+];
+
+/// The state of the translation. Entries are referred to by their index.
+pub(super) struct Translation<'a> {
+    pub(super) entries: &'a [Entry],
+    /// The layers that override `rabbitmq.conf`.
+    pub(super) later: &'a [Layer],
+    pub(super) outcomes: Vec<Understood>,
+    /// Whether relative paths will be resolved against the directory of a `broker.yaml`.
+    has_config_file: bool,
+    values: BTreeMap<&'static str, (usize, Value)>,
+    required: Vec<(&'static str, Fault)>,
+    faults: Vec<Fault>,
+}
+
+impl<'a> Translation<'a> {
+    pub(super) fn new(entries: &'a [Entry], later: &'a [Layer], has_config_file: bool) -> Self {
+        let mut translation = Self {
+            entries,
+            later,
+            outcomes: vec![OVERRIDDEN; entries.len()],
+            has_config_file,
+            values: BTreeMap::new(),
+            required: Vec::new(),
+            faults: Vec::new(),
+        };
+        for (index, entry) in entries.iter().enumerate() {
+            let yields = PRECEDENCE
+                .iter()
+                .any(|(winner, loser)| *loser == entry.name && translation.find(winner).is_some());
+            if !entry.is_overridden && !yields {
+                let outcome = translation.apply_rule(index);
+                translation.outcomes[index] = outcome;
+            }
+        }
+        translation
+    }
+
+    fn apply_rule(&mut self, index: usize) -> Understood {
+        let entries = self.entries;
+        let entry = &entries[index];
+        match rules::rule_for(&entry.words) {
+            None => Understood::Unknown,
+            Some(Rule::Value(key, convert)) => {
+                if let Some(value) = self.checked(index, convert(&entry.value)) {
+                    self.set(index, key, value);
+                }
+                Understood::As(key)
+            }
+            Some(Rule::Path(key)) => {
+                self.set(index, key, self.path(index));
+                Understood::As(key)
+            }
+            Some(Rule::Combined(key, _)) => Understood::As(key),
+            Some(Rule::Irrelevant(why)) => Understood::NotNeeded(why),
+            Some(Rule::Unsupported(harmless, _) | Rule::Unprotected(harmless, ..))
+                if harmless
+                    .split_whitespace()
+                    .any(|value| value.eq_ignore_ascii_case(&entry.value)) =>
+            {
+                Understood::NotNeeded("the broker always behaves this way")
+            }
+            Some(Rule::Unsupported(_, why)) => Understood::Unsupported(why),
+            Some(Rule::Unprotected(_, closes, why)) => Understood::Unprotected { why, closes },
+        }
+    }
+
+    /// Returns the entries that match a pattern, ordered by the number that ends their key.
+    pub(super) fn all(&self, pattern: &str) -> Vec<usize> {
+        let applies = |entry: &Entry| !entry.is_overridden && key_matches(pattern, &entry.words);
+        let mut found: Vec<usize> = (0..self.entries.len())
+            .filter(|index| applies(&self.entries[*index]))
+            .collect();
+        found.sort_by_key(|index| self.last_word(*index).parse::<u32>().ok());
+        found
+    }
+
+    pub(super) fn find(&self, pattern: &str) -> Option<usize> {
+        self.all(pattern).pop()
+    }
+
+    pub(super) fn value(&self, index: usize) -> &'a str {
+        let entries = self.entries;
+        &entries[index].value
+    }
+
+    pub(super) fn last_word(&self, index: usize) -> &'a str {
+        let entries = self.entries;
+        entries[index].words.last().map_or("", String::as_str)
+    }
+
+    /// Returns the entry's value as a boolean. Any other value is reported.
+    pub(super) fn is_true(&mut self, index: usize) -> bool {
+        self.checked(index, values::is_true(self.value(index))) == Some(true)
+    }
+
+    /// Returns the entry with this key, whose only valid value is `none`.
+    pub(super) fn find_none(&mut self, name: &str) -> Option<usize> {
+        let index = self.find(name)?;
+        let is_none = self.value(index) == "none";
+        self.checked(index, is_none.then_some(index).ok_or("none"))
+    }
+
+    /// Returns the entry's value as a path. A relative one is looked for in the working directory,
+    /// as RabbitMQ does, and then beside the entry's file.
+    pub(super) fn path(&self, index: usize) -> Value {
+        let written = Path::new(self.value(index));
+        if written.is_absolute() || (written.exists() && !self.has_config_file) {
+            return self.value(index).into();
+        }
+        let candidates = [
+            written.to_owned(),
+            self.entries[index].directory().join(written),
+        ];
+        let found = candidates.into_iter().find(|path| path.exists());
+        match found.and_then(|path| std::path::absolute(path).ok()) {
+            Some(path) => path.display().to_string().into(),
+            None => self.value(index).into(),
+        }
+    }
+
+    /// Returns the value of `result`, or reports that the entry is not what was expected.
+    pub(super) fn checked<T>(&mut self, index: usize, result: Result<T, &str>) -> Option<T> {
+        let expected = match result {
+            Ok(value) => return Some(value),
+            Err(expected) => expected.to_owned(),
+        };
+        let found = match self.last_word(index).contains("pass") {
+            true => layer::HIDDEN.to_owned(),
+            false => format!("{:?}", self.value(index)),
+        };
+        self.faults
+            .push(self.entries[index].fault(Problem::BadValue {
+                found,
+                expected,
+                hint: None,
+            }));
+        None
+    }
+
+    /// Sets a key on behalf of an entry.
+    pub(super) fn set(&mut self, index: usize, key: &'static str, value: Value) {
+        if let Some((earlier, _)) = self.values.insert(key, (index, value)) {
+            self.outcomes[earlier] = OVERRIDDEN;
+        }
+    }
+
+    /// Returns the entry that has set a key.
+    pub(super) fn setter(&self, key: &str) -> Option<usize> {
+        self.values.get(key).map(|(index, _)| *index)
+    }
+
+    /// Marks entries that have no effect because of another one.
+    pub(super) fn supersede(&mut self, indexes: impl IntoIterator<Item = usize>) {
+        for index in indexes {
+            self.outcomes[index] = OVERRIDDEN;
+        }
+    }
+
+    /// Records that the entry needs `key`, which `rabbitmq.conf` calls `name`.
+    pub(super) fn require(&mut self, index: usize, key: &'static str, name: &str) {
+        let why = format!("this needs {name}, which is not set; set it to a PEM file");
+        let fault = self.entries[index].fault(Problem::Refused { why });
+        self.required.push((key, fault));
+    }
+
+    pub(super) fn is_set_later(&self, key: &str) -> bool {
+        let is_set = |value: &Value| value.as_sequence().is_none_or(|items| !items.is_empty());
+        last_value(self.later, key).is_some_and(|(value, _)| is_set(value))
+    }
+
+    /// Returns the layers, the outcome of each entry, and the keys that entries depend on.
+    pub(super) fn finish(
+        self,
+        keys: &Keys,
+        report: &mut Report,
+        faults: &mut Vec<Fault>,
+    ) -> (Vec<Layer>, Vec<ConfLine>, Vec<(&'static str, Fault)>) {
+        faults.extend(self.faults);
+        let mut layers = Vec::new();
+        for (key, (index, value)) in self.values {
+            let source = Source::RabbitMq {
+                origin: self.entries[index].origin.clone(),
+                name: self.entries[index].name.clone(),
+            };
+            layers.push(match value {
+                Value::String(text) => layer::from_text(keys, source, key, &text, faults),
+                value => layer::from_value(keys, source, key, value, faults),
+            });
+        }
+        let mut lines = Vec::new();
+        for (entry, understood) in self.entries.iter().zip(self.outcomes) {
+            if let Understood::Unprotected { closes, .. } = understood {
+                report.close(&entry.origin, closes);
+            }
+            let line = match &entry.origin {
+                Origin::File { place, .. } => place.map_or(0, |place| place.line),
+                _ => 0,
+            };
+            lines.push(ConfLine {
+                origin: entry.origin.clone(),
+                line,
+                name: entry.name.clone(),
+                understood,
+            });
+        }
+        (layers, lines, self.required)
+    }
+}
