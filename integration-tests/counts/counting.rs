@@ -31,7 +31,7 @@ pub(crate) fn instructions(case: &str, size: u64, threads: Threads) -> u64 {
     let mut valgrind = Command::new("valgrind");
     valgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]);
     if threads == Threads::Caller {
-        valgrind.arg("--toggle-collect=*counts::counting::counted*");
+        valgrind.arg("--toggle-collect=*::counting::counted*");
     }
     valgrind
         .arg(program)

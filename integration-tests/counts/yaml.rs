@@ -1,9 +1,27 @@
 //! The cost of refusing a policy file grows no faster than the file.
+//!
+//! A program of its own because it links `settings`, which the dev profile does not optimise. The
+//! linker would use that crate's copies of generic functions and raise the figures of `counts`.
+#![allow(clippy::print_stdout, clippy::print_stderr)]
+
+#[allow(dead_code, reason = "only growth cases are used here")]
+mod case;
+#[allow(dead_code, reason = "only the calling thread is counted here")]
+mod counting;
+#[allow(dead_code, reason = "no figures are recorded here")]
+mod figures;
+mod runner;
+
+use std::process::ExitCode;
 
 use crate::case::Case;
 use crate::counting::counted;
 
-pub(crate) fn cases() -> Vec<Case> {
+fn main() -> ExitCode {
+    runner::run(&cases())
+}
+
+fn cases() -> Vec<Case> {
     vec![
         Case::doubled(
             "growth: YAML, a list aliased once per item",
