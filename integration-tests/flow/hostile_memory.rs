@@ -106,7 +106,7 @@ fn hostile_clients_stay_within_the_watermark_and_a_half_while_a_bystander_is_ser
     let broker = start();
     let (address, http) = (
         broker.address(),
-        Http::new(broker.management().expect("It is served.")),
+        Http::new(broker.management().expect("It is served.")).with_timeout(PATIENCE),
     );
     let bystander = open(address);
     bystander.declare(&QueueSpec::durable("sink").argument("x-max-length", 0));

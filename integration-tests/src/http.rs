@@ -3,6 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -14,12 +15,14 @@ use crate::connection::PATIENCE;
 #[derive(Clone, Copy, Debug)]
 pub struct Http {
     address: SocketAddr,
+    timeout: Duration,
 }
 
 /// A request on its way together.
 #[derive(Clone, Debug)]
 pub struct Request {
     address: SocketAddr,
+    timeout: Duration,
     verb: String,
     path: String,
     headers: Vec<(String, String)>,
@@ -128,7 +131,7 @@ impl Request {
     pub fn send(&self) -> Answer {
         let mut stream = TcpStream::connect(self.address).expect("HTTP must be served.");
         stream
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(self.timeout))
             .expect("A positive time is a valid one.");
         let octets = [self.head().into_bytes(), self.body.clone()].concat();
         stream
@@ -147,13 +150,23 @@ impl Request {
 impl Http {
     /// The HTTP API at `address`.
     pub fn new(address: SocketAddr) -> Http {
-        Http { address }
+        Http {
+            address,
+            timeout: PATIENCE,
+        }
+    }
+
+    /// Waits this long for each answer instead of [`PATIENCE`].
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Http {
+        Http { timeout, ..self }
     }
 
     /// A request as guest; `path` starts with `/api`.
     pub fn request(&self, verb: &str, path: &str) -> Request {
         let request = Request {
             address: self.address,
+            timeout: self.timeout,
             verb: verb.to_owned(),
             path: path.to_owned(),
             headers: Vec::new(),

@@ -136,18 +136,20 @@ impl Source<'_> {
         let links = self.dir.join(LINKS);
         self.disk.create_dir(&links).during("create", &links)?;
         self.manifest.without_removals(|| {
-            let (checkpoints, listing, sealed) = self.checkpoints.frozen(|file, bytes| {
-                self.manifest.with_journal_paused(|listing| {
-                    let sealed = self.pool.sealed_ends();
-                    while_paused();
-                    let checkpoints = BackupFile {
-                        name: checkpoint::NAME.to_owned(),
-                        bytes,
-                        content: Content::Open(Arc::clone(file)),
-                    };
-                    (checkpoints, listing, sealed)
-                })
+            let (file, bytes, frozen) = self.checkpoints.freeze();
+            let (listing, sealed) = self.manifest.with_journal_paused(|listing| {
+                let sealed = self.pool.sealed_ends();
+                // The listing now matches the file's length, and later sets only append. Readers
+                // of the checkpoints must not wait: their thread may be needed to end the pause.
+                drop(frozen);
+                while_paused();
+                (listing, sealed)
             });
+            let checkpoints = BackupFile {
+                name: checkpoint::NAME.to_owned(),
+                bytes,
+                content: Content::Open(file),
+            };
             let encoded = manifest::encode(&listing);
             let copies = manifest::NAMES.map(|name| BackupFile::in_memory(name, encoded.clone()));
             let mut files = VecDeque::from(copies);

@@ -238,10 +238,10 @@ impl Checkpoints {
         self.state.lock().last_file
     }
 
-    /// Runs `work` with the file and its length, while no set can be added.
-    pub(crate) fn frozen<T>(&self, work: impl FnOnce(&Arc<dyn DiskFile>, u64) -> T) -> T {
+    /// Returns the file, its length, and a guard. No set is added until the guard is dropped.
+    pub(crate) fn freeze(&self) -> (Arc<dyn DiskFile>, u64, impl Drop + '_) {
         let state = self.state.lock();
-        work(&state.file, state.bytes)
+        (Arc::clone(&state.file), state.bytes, state)
     }
 
     /// Bytes of the file.

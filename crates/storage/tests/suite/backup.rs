@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use storage::{BackupImage, Options, Storage};
 
@@ -71,4 +72,26 @@ fn links_that_a_killed_process_left_are_removed_at_the_start() {
     let stale = (Path::new(DIR).join("backup/1.journal"), vec![1]);
     let running = Running::start_with(options(), SimulatedDisk::with_files([stale.clone()]));
     assert!(!running.disk.files().contains(&stale));
+}
+
+/// The broker reads the disk usage on the threads that must also receive the end of the pause.
+#[test]
+fn the_disk_usage_can_be_read_during_the_pause() {
+    let running = Running::start_with(options(), SimulatedDisk::with_files([]));
+    let storage = &running.storage;
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let mut usage = None;
+    std::thread::scope(|scope| {
+        let image = storage.capture_backup(|| {
+            scope.spawn(|| sender.send(storage.disk_usage()));
+            usage = receiver.recv_timeout(Duration::from_secs(20)).ok();
+        });
+        image.unwrap();
+    });
+    assert!(
+        usage
+            .expect("it waited for the pause to end")
+            .checkpoint_bytes
+            > 0
+    );
 }
