@@ -175,6 +175,7 @@ fn a_standalone_node_is_saved_under_load_and_restored() {
 fn a_whole_cluster_is_saved_at_one_instant_and_restored_with_a_new_id() {
     let mut trio = Trio::of_nodes(3, &SMALL);
     declare(&trio.channel(2));
+    trio.expect_voters(["quorum".to_owned()].into_iter());
     let archive = Archive::new();
     let confirmed = archive.save_under_load(trio.node(1));
     let mut ids = BTreeSet::from([cluster_id(trio.node(1).data_dir())]);
@@ -193,6 +194,7 @@ fn a_whole_cluster_is_saved_at_one_instant_and_restored_with_a_new_id() {
 fn a_restored_member_cannot_elect_a_leader_that_lacks_confirmed_messages() {
     let mut trio = Trio::start();
     declare(&trio.channel(3));
+    trio.expect_voters(["quorum".to_owned()].into_iter());
     publish(&trio.channel(3), &QUEUES, 0..10);
     let archive = Archive::new();
     archive.save(trio.node(1));
