@@ -104,7 +104,11 @@ impl Archive {
             let before = confirmed.load(Ordering::Relaxed);
             let output = self.try_save(node, &[]);
             stop.store(true, Ordering::Relaxed);
-            assert!(output.status.success(), "{output:?}");
+            assert!(
+                output.status.success(),
+                "{output:?}\n{}",
+                node.stderr_tail()
+            );
             before
         })
     }
