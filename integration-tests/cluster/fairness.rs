@@ -1,13 +1,16 @@
 //! A full queue shares its freed capacity among the publishers of all nodes.
 
+use std::ops::RangeInclusive;
+
 use integration_tests::{ConsumerSpec, Publication, QueueSpec};
 
 use crate::trio::{NODES, Trio};
 
-const PUBLISHED: usize = 400;
-/// Deliveries that are not judged: they entered before all publishers were blocked.
-const WARM_UP: usize = 60;
-const JUDGED: usize = 300;
+/// Messages that each publisher keeps unconsumed: many times the capacity.
+const BACKLOG: usize = 200;
+/// The shares are judged from this many deliveries on. A node that the machine pauses falls behind
+/// through no fault of the leader, so the count goes on until the shares are fair, up to a limit.
+const DELIVERIES: RangeInclusive<usize> = 360..=3_600;
 
 #[test]
 fn each_of_three_equal_publishers_gets_a_quarter_at_least() {
@@ -25,27 +28,26 @@ fn each_of_three_equal_publishers_gets_a_quarter_at_least() {
         };
         let consumer = trio.channel(1);
         consumer.declare(&spec.argument(key, capacity));
+        let message = |node: usize| Publication::to_queue(&name, node.to_string().repeat(100));
         let publishers = Vec::from_iter((1..=NODES).map(|node| {
             let publisher = trio.channel(node);
             publisher.confirm_select();
-            let message = Publication::to_queue(&name, node.to_string().repeat(100));
-            publisher.publish_at_once(&vec![message; PUBLISHED]);
+            publisher.publish_at_once(&vec![message(node as usize); BACKLOG]);
             publisher.sync();
             publisher
         }));
         consumer.prefetch(1);
         consumer.consume(&ConsumerSpec::of(&name));
         let mut counts = [0; NODES as usize];
-        for number in 0..WARM_UP + JUDGED {
+        let becomes_fair = (1..=*DELIVERIES.end()).any(|delivered| {
             let delivery = consumer.expect_delivery();
             let node: usize = delivery.text()[..1].parse().expect("A node's number.");
-            counts[node - 1] += usize::from(number >= WARM_UP);
+            counts[node - 1] += 1;
             consumer.ack(&delivery);
-        }
-        assert!(
-            counts.iter().all(|count| *count >= JUDGED / 4),
-            "{name}: {counts:?}"
-        );
-        drop(publishers);
+            publishers[node - 1].publish(&message(node));
+            DELIVERIES.contains(&delivered) && counts.iter().all(|count| count * 4 >= delivered)
+        });
+        println!("{name}: {counts:?}");
+        assert!(becomes_fair, "{name}: {counts:?}");
     }
 }

@@ -404,7 +404,8 @@ impl Gate {
         }
         self.note(node, queue, now, state);
         let is_awaited = !state.lines.is_empty() || state.turns.remote.waiting_channels() > 0;
-        is_awaited && !state.fullness.is_overfull() && !state.lacks_memory()
+        let has_capacity = !state.fullness.is_overfull() && !state.lacks_memory();
+        is_awaited && has_capacity || state.has_delayed_reports()
     }
 
     /// As `size_changed`, for a queue of another node: that node says how many messages and bytes it has, or

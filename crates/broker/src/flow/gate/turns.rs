@@ -167,6 +167,11 @@ impl GateState {
         }
     }
 
+    /// Whether reports were waiting for messages in transit, which have now arrived.
+    pub(super) fn has_delayed_reports(&self) -> bool {
+        !self.turns.unreported.is_empty() && self.known.under_way().messages == 0
+    }
+
     /// Returns the reports that are due. A channel with an unused grant is not reported, so that it
     /// gets no further capacity while this node cannot publish.
     pub(super) fn take_reports(&mut self, now: Timestamp) -> Vec<Report> {
