@@ -19,7 +19,15 @@ const WATERMARK: usize = 128 * MIB;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn start() -> BrokerProcess {
-    BrokerProcess::start_with(&["memory.high_watermark=128MiB"])
+    // An allocation beyond this cap aborts the broker. The cap counts writable address space,
+    // including stacks and buffers that were never touched, so it is above the resident limit.
+    let capped = format!("ulimit -d {} && exec \"$0\" \"$@\"", (WATERMARK * 3) >> 10);
+    let threads = [("TOKIO_WORKER_THREADS", "4")];
+    BrokerProcess::start_by(
+        &["sh", "-c", &capped],
+        &["memory.high_watermark=128MiB"],
+        &threads,
+    )
 }
 
 fn open(address: SocketAddr) -> Channel {
@@ -102,7 +110,7 @@ fn abuse_http(http: &Http) {
 }
 
 #[test]
-fn hostile_clients_stay_within_twice_the_watermark_while_a_bystander_is_served() {
+fn hostile_clients_stay_within_one_and_a_half_watermarks_while_a_bystander_is_served() {
     let broker = start();
     let (address, http) = (
         broker.address(),
@@ -147,8 +155,7 @@ fn hostile_clients_stay_within_twice_the_watermark_while_a_bystander_is_served()
     assert!(bystander.ready("bystander") > 10);
     let peak = peak_bytes(&broker).unwrap_or(0);
     println!("peak: {} MiB\n{}", peak / MIB, broker.stderr_tail());
-    // The aim is 1.5 times. The usual peak is 1.3 times, but a busy machine can exceed the aim.
-    assert!(peak < WATERMARK * 2, "{} MiB", peak / MIB);
+    assert!(peak < WATERMARK * 3 / 2, "{} MiB", peak / MIB);
 }
 
 #[test]

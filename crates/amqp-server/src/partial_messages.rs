@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use broker::IncomingBodies;
+use broker::{IncomingBodies, RoutedBody};
 use broker_core::Refusal;
 
 use crate::assembler::Content;
@@ -68,6 +68,13 @@ impl PartialMessages {
             true => Err(ProtocolFault::AssemblyFull { max }.into()),
             false => Ok(()),
         }
+    }
+
+    /// See [`IncomingBodies::begin_routing`].
+    pub(crate) async fn begin_routing(&self, content: &Content) -> RoutedBody {
+        // A body over the limit was dropped as it arrived.
+        let size = content.body_size.min(self.message_size_max);
+        self.bodies.begin_routing(size).await
     }
 
     /// The last part of the channel's message has arrived; `content` gets the whole body.

@@ -4,12 +4,14 @@
 //! Knows the channel table, the session and the outbox; must not know the socket.
 
 use std::iter;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use amqp::{
     BasicPublish, Frame, FrameDecoder, FrameFault, FrameKind, Method, MethodFault, text_of,
 };
-use broker::{Publish, Session, Signal};
+use broker::{IncomingBodies, Publish, Session, Signal};
 use broker_core::Refusal;
 use broker_core::refusal::Scope;
 
@@ -32,6 +34,8 @@ enum Accepted<'a> {
     Done { taken: usize },
     /// A method that may have to wait.
     Cold(Method<'a>),
+    /// The frame completed a large message, which may have to wait for memory.
+    Large(Box<assembler::Content>),
 }
 
 const DONE: Accepted<'static> = Accepted::Done { taken: 0 };
@@ -139,6 +143,9 @@ impl Serving {
                 Ok(Accepted::Cold(method)) => {
                     self.called = true;
                     Box::pin(self.dispatch(frame, method)).await
+                }
+                Ok(Accepted::Large(content)) => {
+                    Box::pin(self.publish_large(frame.channel, *content)).await
                 }
                 Err(failure) => Err(failure),
             };
@@ -428,14 +435,10 @@ impl Serving {
         };
         match step.map_err(failed)? {
             Step::More(assembly) => self.keep(number, assembly, frame.kind == FrameKind::Header)?,
-            Step::Complete(mut content) => {
-                if let Some(partial) = &mut self.partial {
-                    partial
-                        .complete(number, &mut content)
-                        .map_err(refused_publish)?;
-                }
-                self.assembled(number, &content)?;
+            Step::Complete(content) if IncomingBodies::is_large(content.body_size) => {
+                return Ok(Accepted::Large(Box::new(content)));
             }
+            Step::Complete(content) => self.assembled(number, content)?,
         }
         Ok(DONE)
     }
@@ -501,7 +504,34 @@ impl Serving {
         Err(End::Closed(Close::fault(&fault, MethodId::BASIC_PUBLISH)))
     }
 
-    fn assembled(&mut self, number: u16, content: &assembler::Content) -> Result<(), Failure> {
+    async fn publish_large(
+        &mut self,
+        number: u16,
+        content: assembler::Content,
+    ) -> Result<(), Failure> {
+        let _routed = match &self.partial {
+            Some(partial) => {
+                let mut routed = pin!(partial.begin_routing(&content));
+                match futures::poll!(routed.as_mut()) {
+                    Poll::Ready(routed) => Some(routed),
+                    Poll::Pending => {
+                        // The wait may be for this connection's own earlier messages.
+                        self.channels.end_turn();
+                        Some(routed.await)
+                    }
+                }
+            }
+            None => None,
+        };
+        self.assembled(number, content)
+    }
+
+    fn assembled(&mut self, number: u16, mut content: assembler::Content) -> Result<(), Failure> {
+        if let Some(partial) = &mut self.partial {
+            partial
+                .complete(number, &mut content)
+                .map_err(refused_publish)?;
+        }
         // rabbitmq: refused only when the whole body has come
         if content.body_size > self.message_size_max {
             let refusal = Refusal::MessageTooLarge {

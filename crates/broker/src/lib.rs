@@ -85,7 +85,7 @@ pub use conversion::{ConvertError, convert_to_cluster};
 pub use counters::MessageCounts;
 pub use error::OpenError;
 pub use flow::FlowOptions;
-pub use flow::incoming_body::IncomingBodies;
+pub use flow::incoming_body::{IncomingBodies, RoutedBody};
 pub use loss::{AcceptError, AcceptedLoss, accept_loss};
 pub use options::BrokerOptions;
 pub use outbox::{

@@ -3,6 +3,7 @@
 //! A publisher's connection is not read while the sum is over its bound. What brings the sum down
 //! (the journal and the commit threads) never waits for a connection, so the brake always ends.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
@@ -11,6 +12,9 @@ use crate::bounds::STAGED_BYTES_MAX;
 use crate::flow::memory::buffer_share;
 use crate::until::until;
 
+/// A step is a quarter of a buffer's share, which is a 32nd of the memory watermark.
+const STEPS_PER_SHARE: usize = 4;
+
 #[derive(Debug)]
 pub(crate) struct Pressure {
     bytes_max: usize,
@@ -18,6 +22,14 @@ pub(crate) struct Pressure {
     /// The journal is beyond its cap: its room is for the records that end that.
     is_overdrawn: AtomicBool,
     eased: Notify,
+    /// Held while a large body waits for its reservation, so that such bodies go one by one.
+    large_bodies: tokio::sync::Mutex<()>,
+    /// All bytes that were ever stored; wraps around.
+    stored_bytes: AtomicUsize,
+    step_bytes: usize,
+    /// Notified whenever publishers have brought in another step. With a low watermark, they could
+    /// otherwise use up all memory between two periodic checks.
+    pub(crate) step_stored: Arc<Notify>,
 }
 
 impl Pressure {
@@ -28,6 +40,10 @@ impl Pressure {
             staged_bytes: AtomicUsize::new(0),
             is_overdrawn: AtomicBool::new(false),
             eased: Notify::new(),
+            large_bodies: tokio::sync::Mutex::default(),
+            stored_bytes: AtomicUsize::new(0),
+            step_bytes: buffer_share(memory_limit_bytes) as usize / STEPS_PER_SHARE,
+            step_stored: Arc::default(),
         }
     }
 
@@ -35,10 +51,23 @@ impl Pressure {
         self.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Adds the bytes of a large body once they fit, or once the sum is under half of its bound.
+    pub(crate) async fn reserve(&self, bytes: usize) {
+        let _first_in_line = self.large_bodies.lock().await;
+        if self.is_above(self.bytes_max.saturating_sub(bytes)) {
+            self.eased().await;
+        }
+        self.add(bytes);
+    }
+
     pub(crate) fn remove(&self, bytes: usize) {
         let before = self.staged_bytes.fetch_sub(bytes, Ordering::Relaxed);
         if before > self.bytes_max / 2 && before - bytes <= self.bytes_max / 2 {
             self.eased.notify_waiters();
+        }
+        let stored = self.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if stored % self.step_bytes + bytes >= self.step_bytes {
+            self.step_stored.notify_one();
         }
     }
 

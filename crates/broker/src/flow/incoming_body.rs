@@ -9,12 +9,22 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use broker_core::Refusal;
 
 use crate::bounds::{INCOMING_DISK_BYTES_MAX, INCOMING_EXEMPT_BYTES};
 use crate::node::Node;
 use crate::session::SessionShared;
+
+/// A complete body exists so many times while it is routed: as received, in its batch, and in the
+/// journal's write buffer.
+const COPIES: u64 = 3;
+/// Those copies may take the process beyond its watermark by this part of it.
+const HEADROOM_PART: u64 = 4;
+/// A body that would take more waits for queues to page out, but for two seconds at most.
+const HEADROOM_CHECKS_MAX: u32 = 100;
+const HEADROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The partial messages of one connection, by channel.
 pub struct IncomingBodies {
@@ -36,6 +46,18 @@ struct Region {
     written: u64,
 }
 
+/// A complete body that is being routed; see [`IncomingBodies::begin_routing`].
+pub struct RoutedBody {
+    node: Arc<Node>,
+    bytes: usize,
+}
+
+impl Drop for RoutedBody {
+    fn drop(&mut self) {
+        self.node.pressure.remove(self.bytes);
+    }
+}
+
 impl IncomingBodies {
     pub(crate) fn new(node: Arc<Node>, session: Arc<SessionShared>) -> Self {
         Self {
@@ -49,7 +71,7 @@ impl IncomingBodies {
 
     /// A body of this size is announced. During an alarm, a large one blocks its publisher at once.
     pub fn announced(&self, size: u64) {
-        if size > INCOMING_EXEMPT_BYTES {
+        if Self::is_large(size) {
             self.node.flow.note_alarm(&self.session);
         }
     }
@@ -100,6 +122,42 @@ impl IncomingBodies {
         region.written += part.len() as u64;
         on_disk.fetch_add(part.len() as u64, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Whether a complete body of this size needs [`IncomingBodies::begin_routing`].
+    pub fn is_large(size: u64) -> bool {
+        size > INCOMING_EXEMPT_BYTES
+    }
+
+    /// Waits until a complete body may be loaded and copied, and counts it towards the bytes on
+    /// their way to the journal until the result is dropped. Without this, every thread could hold
+    /// several copies of a large message at once. Only the disk is waited for, never a client.
+    pub async fn begin_routing(&self, size: u64) -> RoutedBody {
+        let (node, bytes) = (self.node.clone(), size as usize);
+        node.pressure.reserve(bytes).await;
+        let routed = RoutedBody { node, bytes };
+        for _ in 0..HEADROOM_CHECKS_MAX {
+            if self.has_headroom_for(size) {
+                break;
+            }
+            tokio::time::sleep(HEADROOM_CHECK_INTERVAL).await;
+        }
+        routed
+    }
+
+    /// Whether the copies of a body fit into the process, or paging cannot make them fit.
+    fn has_headroom_for(&self, size: u64) -> bool {
+        let alarms = &self.node.flow.alarms;
+        let Some(watermark) = alarms.memory_limit() else {
+            return true;
+        };
+        let headroom = watermark / HEADROOM_PART;
+        if COPIES * size <= headroom {
+            return true;
+        }
+        alarms.look_at_memory();
+        alarms.memory_used() + COPIES * size <= watermark + headroom
+            || !self.node.page_out_near_watermark(COPIES * size)
     }
 
     /// Puts what the file has of the channel's body in front of its `last_part`.

@@ -24,15 +24,32 @@ const HELP_WITHIN: Millis = Millis(1_000);
 /// ones are not worth a file.
 const PAGE_OUT_BYTES_MIN: u64 = 256 << 10;
 
+/// From this part of the watermark on, the process is close to a memory alarm.
+const NEAR_WATERMARK_PERCENT: u64 = 75;
+/// Waiting messages may then keep this part of the watermark in memory.
+const KEPT_NEAR_WATERMARK_PERCENT: u64 = 15;
+
 /// Goes its rounds for as long as the node lives.
 pub(crate) async fn run(node: Weak<Node>) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let Some(step_stored) = node.upgrade().map(|node| node.pressure.step_stored.clone()) else {
+        return;
+    };
     loop {
-        rounds.tick().await;
+        let is_round = tokio::select! {
+            biased;
+            _ = rounds.tick() => true,
+            () = step_stored.notified() => false,
+        };
         let Some(node) = node.upgrade() else { return };
-        node.look_at_machine();
-        node.patrol();
+        if is_round {
+            node.look_at_machine();
+            node.patrol();
+        } else {
+            node.flow.alarms.look_at_memory();
+            node.page_out_near_watermark(0);
+        }
     }
 }
 
@@ -40,6 +57,7 @@ impl Node {
     fn patrol(&self) {
         let now = clock::now();
         self.police_memory(now);
+        self.page_out_near_watermark(0);
         let watched: Vec<_> = self.flow.watched.lock().iter().copied().collect();
         for id in watched {
             let Some(queue) = self.queue(id) else {
@@ -78,6 +96,26 @@ impl Node {
         self.spare_consumers();
         #[cfg(debug_assertions)]
         memory.check(crate::bounds::UNSEEN_BYTES_MAX);
+    }
+
+    /// Pages messages out early when the process is close to its watermark. The meters do not see
+    /// the program itself, its connections, HTTP requests or the copies of large messages.
+    /// Returns whether there is anything to page out for `coming_bytes` more.
+    pub(super) fn page_out_near_watermark(&self, coming_bytes: u64) -> bool {
+        let (alarms, memory) = (&self.flow.alarms, &self.flow.memory);
+        let Some(watermark) = alarms.memory_limit() else {
+            return false;
+        };
+        let kept_bytes = watermark / 100 * KEPT_NEAR_WATERMARK_PERCENT;
+        let unqueued_bytes =
+            memory.ingest.used() + memory.transactions.used() + memory.parked.used();
+        let is_due = alarms.memory_used() + coming_bytes
+            >= watermark / 100 * NEAR_WATERMARK_PERCENT
+            && memory.producers.used() > kept_bytes + unqueued_bytes;
+        if is_due {
+            self.page_out_beyond_shares(kept_bytes, None);
+        }
+        is_due
     }
 
     /// One part of the memory, of the node or of a vhost. Answers whether it is almost full, and whether
