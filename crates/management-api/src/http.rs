@@ -364,6 +364,8 @@ impl Client {
             request = request.header(REASON_HEADER, reason);
         }
         match body {
+            // Without a length, the end of the empty body would be sent in a packet of its own.
+            None if matches!(method, "POST" | "PUT") => self.run(request.body(""), path),
             None => self.run(request.body(()), path),
             Some(body) => {
                 let request = request.header("content-type", "application/json");

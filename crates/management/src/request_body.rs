@@ -121,11 +121,9 @@ pub(crate) async fn budgeted(State(api): State<Api>, request: Request, next: Nex
     });
     let response = next.run(Request::from_parts(parts, Body::empty())).await;
     let unread = unread.lock().take();
-    let is_small = |body: &Body| {
-        body.size_hint()
-            .upper()
-            .is_some_and(|bytes| bytes <= DISCARDED_BYTES_MAX)
-    };
+    // A chunked body has no known size. If it stayed unread, closing the socket would reset the
+    // connection and cut the response short.
+    let is_small = |body: &Body| body.size_hint().lower() <= DISCARDED_BYTES_MAX;
     if let Some(body) = unread.filter(is_small) {
         discard(body).await;
     }

@@ -1,6 +1,8 @@
 //! Requests that try to take more than their share, or that another site has forged.
 
 use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::support::Stage;
 
@@ -59,4 +61,21 @@ async fn each_route_names_its_body_limit() {
             .await;
         answer.expect_refusal(400, "bad_request", &reason);
     }
+}
+
+/// Closing a socket with unread bytes resets the connection, which would cut the response short.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_chunked_body_that_the_route_ignores_is_read_before_the_response() {
+    let stage = Stage::set().await;
+    let mut socket = TcpStream::connect(stage.api).await.unwrap();
+    let head = "POST /api/backup HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
+                transfer-encoding: chunked\r\nexpect: 100-continue\r\n\r\n";
+    socket.write_all(head.as_bytes()).await.unwrap();
+    let mut first = [0; 12];
+    socket.read_exact(&mut first).await.unwrap();
+    assert_eq!(&first, b"HTTP/1.1 100");
+    socket.write_all(b"0\r\n\r\n").await.unwrap();
+    let mut rest = String::new();
+    socket.read_to_string(&mut rest).await.unwrap();
+    assert!(rest.contains("HTTP/1.1 401"), "{rest}");
 }
