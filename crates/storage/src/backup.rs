@@ -125,6 +125,8 @@ impl BackupFile {
 /// The parts of a running storage that a capture needs.
 pub(crate) struct Source<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
+    /// Fails when the disk is full. A capture must not wait for space, because it blocks removals.
+    pub(crate) plain_disk: &'a dyn Disk,
     pub(crate) dir: &'a Path,
     pub(crate) manifest: &'a Manifest,
     pub(crate) checkpoints: &'a Checkpoints,
@@ -203,7 +205,7 @@ impl Source<'_> {
         let original = self.dir.join(name);
         let file_name = name.file_name().unwrap_or_default();
         let path = self.dir.join(LINKS).join(file_name);
-        let linked = self.disk.link(&original, &path);
+        let linked = self.plain_disk.link(&original, &path);
         linked.during("create a hard link to", &original)?;
         let disk = Arc::clone(self.disk);
         let link = Link { disk, path };

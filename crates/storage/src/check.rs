@@ -191,7 +191,8 @@ fn check_parts(
     };
     check_states(disk, dir, &mut checked, &mut show)?;
     if with_items {
-        check_segments(disk, &segments_dir, &keys, &mut checked, &mut show)?;
+        let listing = stored.as_ref().map(|stored| &stored.listing);
+        check_segments(disk, &segments_dir, &keys, listing, &mut checked, &mut show)?;
     }
     check_journal(disk, &journal_dir, &files, &mut checked, &mut show)?;
     Ok(checked)
@@ -271,6 +272,7 @@ fn check_segments(
     disk: &dyn Disk,
     dir: &Path,
     keys: &[segment::Key],
+    listing: Option<&manifest::Listing>,
     checked: &mut Checked,
     show: &mut impl FnMut(Found),
 ) -> Result<()> {
@@ -287,7 +289,12 @@ fn check_segments(
         let is_newest = keys
             .get(number + 1)
             .is_none_or(|(store, _)| *store != key.0);
-        segment::check::walk(&mut walk, *key, is_newest, |id, attributes, bytes| {
+        // What the manifest covers was synced, so damage in it is not an interrupted write.
+        let listed = listing.and_then(|listing| listing.segments.get(key));
+        let is_synced =
+            listed.is_some_and(|listed| listed.bytes > 0 && listed.bytes == bytes.len() as u64);
+        let may_be_torn = is_newest && !is_synced;
+        segment::check::walk(&mut walk, *key, may_be_torn, |id, attributes, bytes| {
             checked.items += 1;
             let store = key.0;
             show(Found::Item {

@@ -48,6 +48,8 @@ const PAGED: &str = "paged";
 /// `shutdown`, while whoever applies records still runs. A storage that is dropped shuts down.
 pub struct Storage {
     disk: Arc<dyn Disk>,
+    /// The same disk, but it fails instead of waiting when it is full.
+    plain_disk: Arc<dyn Disk>,
     dir: PathBuf,
     options: Options,
     segments: Arc<SegmentStore>,
@@ -108,6 +110,7 @@ impl Storage {
     pub fn open_on(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovery)> {
         let options = options.checked()?;
         let room = Arc::new(Room::default());
+        let plain_disk = Arc::clone(&disk);
         let disk: Arc<dyn Disk> = Arc::new(PatientDisk {
             disk,
             room: Arc::clone(&room),
@@ -166,6 +169,7 @@ impl Storage {
             Arc::clone(&manifest),
         );
         let storage = Self {
+            plain_disk,
             disk,
             dir: dir.to_path_buf(),
             options,
@@ -314,6 +318,7 @@ impl Storage {
         let pool = pool.ok_or(StorageError::WrongState("not running"))?;
         let source = backup::Source {
             disk: &self.disk,
+            plain_disk: &*self.plain_disk,
             dir: &self.dir,
             manifest: &self.manifest,
             checkpoints: &self.checkpoints,

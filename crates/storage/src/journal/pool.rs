@@ -377,6 +377,11 @@ impl Pool {
             return Ok(false);
         }
         let path = free_path(&self.dir, id);
+        // A restored directory can have a journal file and its segment as two separate files.
+        let twins = [&path, &used_path(&self.dir, id)];
+        if twins.iter().any(|twin| self.disk.open(twin).is_ok()) {
+            return Ok(false);
+        }
         self.disk.rename(segment, &path).during("rename", segment)?;
         // If its old name came back, it would have to be a whole segment still.
         let dir = segment.parent().unwrap_or(&self.dir);

@@ -15,7 +15,7 @@ use crate::place::FileId;
 pub(crate) fn walk(
     walk: &mut Walk<'_>,
     key: Key,
-    is_newest: bool,
+    may_be_torn: bool,
     mut show: impl FnMut(u64, u64, Bytes),
 ) -> Result<()> {
     if let Some(adopted) = Adopted::find(walk.bytes, key) {
@@ -23,7 +23,7 @@ pub(crate) fn walk(
         return Ok(());
     }
     let end = items_end(walk.bytes);
-    let is_open = end.is_none() && is_newest;
+    let is_open = end.is_none() && may_be_torn;
     let end = end.unwrap_or(walk.bytes.len() as u64);
     match format::decode_file_header(walk.bytes) {
         FileHeader::Valid { store, segment, .. } if (store, segment) == key => {}

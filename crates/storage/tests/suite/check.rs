@@ -98,6 +98,14 @@ fn what_lies_before_and_behind_the_damage_is_shown() {
 }
 
 #[test]
+fn a_damaged_last_item_that_was_synced_is_not_taken_for_a_torn_write() {
+    let disk = disk();
+    disk.damage(SEGMENT, |bytes| bytes[32 + 19 * 136 + 50] ^= 4);
+    let (checked, items, _) = checked(&disk);
+    assert_eq!((items.len(), checked.damage.len()), (19, 1));
+}
+
+#[test]
 fn damaged_headers_and_states_hide_nothing_else() {
     let disk = disk();
     disk.damage(SEGMENT, |bytes| bytes[0] ^= 4);
