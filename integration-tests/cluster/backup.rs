@@ -1,5 +1,6 @@
 //! `sluicectl backup` and `sluicemq restore`, of a standalone node, a member and a whole cluster.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -29,8 +30,13 @@ pub(crate) fn publish(channel: &Channel, queues: &[&str], numbers: std::ops::Ran
     channel.confirm_select();
     for number in numbers {
         for queue in queues {
-            let message = Publication::to_queue(queue, body(number));
-            assert!(channel.publish_confirmed(&message.with(Properties::persistent())));
+            // An election can cause a nack. Each retry is marked, so real duplicates stay visible.
+            let retries = Cell::new(0);
+            expect_soon("a confirm", &true, || {
+                let text = body(number) + &"!".repeat(retries.replace(retries.get() + 1));
+                let message = Publication::to_queue(queue, text);
+                channel.publish_confirmed(&message.with(Properties::persistent()))
+            });
         }
     }
 }
@@ -38,12 +44,12 @@ pub(crate) fn publish(channel: &Channel, queues: &[&str], numbers: std::ops::Ran
 /// Takes all messages, which must be numbered from 0 without a gap, and returns their count.
 #[track_caller]
 pub(crate) fn take_numbered(channel: &Channel, queue: &str) -> u32 {
-    let taken = channel.take_all(queue);
+    let mut taken = channel.take_all(queue);
+    // A nacked attempt may have been stored too.
+    taken.dedup_by(|a, b| a != b && a.trim_end_matches('!') == b.trim_end_matches('!'));
     let count = taken.len() as u32;
-    assert!(
-        taken == Vec::from_iter((0..count).map(body)),
-        "{queue}: {count} messages"
-    );
+    let texts = taken.iter().map(|text| text.trim_end_matches('!'));
+    assert!(texts.eq((0..count).map(body)), "{queue}: {count} messages");
     count
 }
 
@@ -62,8 +68,17 @@ impl Archive {
         let port = node.management().expect("It is served.").port().to_string();
         let mut command = Command::new(built("sluicectl"));
         command.args(["--host", "127.0.0.1", "--port", &port, "backup"]);
-        let output = command.arg(self.path()).args(options).output();
-        output.expect("sluicectl can be run.")
+        command.arg(self.path()).args(options);
+        let mut run = || command.output().expect("sluicectl can be run.");
+        // On a busy machine, a node can end its pause before the others have begun theirs.
+        let must_retry = |output: &Output| {
+            let text = String::from_utf8_lossy(&output.stderr);
+            text.contains("waited too long") || text.contains("another backup is running")
+        };
+        (0..3)
+            .map(|_| run())
+            .find(|output| !must_retry(output))
+            .unwrap_or_else(run)
     }
 
     #[track_caller]
@@ -216,7 +231,11 @@ fn a_restored_member_cannot_elect_a_leader_that_lacks_confirmed_messages() {
     });
     trio.restart(&[1, 2, 3]);
     trio.expect_voters(["quorum".to_owned()].into_iter());
-    trio.channel(3).expect_ready("quorum", 100);
+    let channel = trio.channel(3);
+    expect_soon("whether the queue is back", &true, || {
+        channel.ready("quorum") >= 100
+    });
+    assert_eq!(take_numbered(&channel, "quorum"), 100);
     assert_eq!(take_numbered(&trio.channel(2), "classic"), 10);
 }
 

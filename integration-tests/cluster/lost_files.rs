@@ -19,8 +19,8 @@ fn with_node_3_stopped(home: u64) -> Trio {
     trio
 }
 
-/// Deletes the oldest file of node 3 in this directory whose name begins with `prefix`.
-fn delete_first(trio: &Trio, directory: &str, prefix: &str, extension: &str) {
+/// Deletes the newest file of node 3 in this directory whose name begins with `prefix`.
+fn delete_newest(trio: &Trio, directory: &str, prefix: &str, extension: &str) {
     let entries = std::fs::read_dir(trio.node(3).data_dir().join(directory));
     let names = entries
         .expect("It exists.")
@@ -29,7 +29,7 @@ fn delete_first(trio: &Trio, directory: &str, prefix: &str, extension: &str) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with(prefix) && name.ends_with(extension)
     };
-    std::fs::remove_file(names.filter(matches).min().expect("A file."))
+    std::fs::remove_file(names.filter(matches).max().expect("A file."))
         .expect("It can be removed.");
 }
 
@@ -57,7 +57,7 @@ fn expect_whole_copy(trio: &mut Trio) {
 #[test]
 fn a_lost_segment_of_a_quorum_queue_is_refetched_and_classic_queues_stay() {
     let mut trio = with_node_3_stopped(3);
-    delete_first(&trio, "segments", "0000000000000000-", ".segment");
+    delete_newest(&trio, "segments", "0000000000000000-", ".segment");
     expect_whole_copy(&mut trio);
     publish(&trio.channel(3), &["classic"], MESSAGES..MESSAGES + 5);
     trio.stop_and_start(3);
@@ -67,14 +67,14 @@ fn a_lost_segment_of_a_quorum_queue_is_refetched_and_classic_queues_stay() {
 #[test]
 fn a_lost_journal_file_is_refetched_by_a_member_without_classic_queues() {
     let mut trio = with_node_3_stopped(1);
-    delete_first(&trio, "journal", "", ".journal");
+    delete_newest(&trio, "journal", "", ".journal");
     expect_whole_copy(&mut trio);
 }
 
 #[test]
 fn the_loss_of_classic_messages_must_be_accepted_first() {
     let mut trio = with_node_3_stopped(3);
-    delete_first(&trio, "journal", "", ".journal");
+    delete_newest(&trio, "journal", "", ".journal");
     trio.node(3)
         .expect_unready_start(None, &[], "sluicemq accept-loss");
     let dir = trio.node(3).data_dir().to_str().expect("UTF-8.");

@@ -27,6 +27,10 @@ use crate::broker::Broker;
 use crate::clock;
 use crate::node::Node;
 
+/// How long a backup that leaves nodes out waits for the others to elect leaders.
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(15);
+const ELECTION_CHECK_EVERY: Duration = Duration::from_millis(100);
+
 /// How often the nodes that wait for their turn are told that the backup continues.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
 
@@ -41,7 +45,7 @@ pub enum BackupError {
     Unreachable(u64),
     /// The reachable nodes may lack confirmed messages.
     #[error(
-        "the reachable nodes are not a majority of every replica group, so the backup could lack \
+        "the reachable nodes are not an up-to-date majority of every replica group, so the backup could lack \
          confirmed messages; start more nodes"
     )]
     NoMajority,
@@ -79,7 +83,7 @@ impl Broker {
             (node.other_nodes().into_iter()).partition(|other| node.is_gone(*other));
         match skipped.first() {
             Some(down) if !skip_unreachable => return Err(BackupError::Unreachable(down.0)),
-            Some(_) if !has_majorities_without(node, &skipped) => {
+            Some(_) if !await_leaders_without(node, &skipped).await => {
                 return Err(BackupError::NoMajority);
             }
             _ => {}
@@ -115,7 +119,20 @@ impl Broker {
     }
 }
 
-fn has_majorities_without(node: &Node, missing: &[NodeId]) -> bool {
+async fn await_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
+    let deadline = Instant::now() + ELECTION_WAIT_MAX;
+    while !has_leaders_without(node, missing) {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(ELECTION_CHECK_EVERY).await;
+    }
+    true
+}
+
+/// Whether every group has a majority and a leader among the other nodes. A majority alone is not
+/// enough: it may include a member that lost its disk and has not caught up.
+fn has_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
     let Some(replication) = &node.replication else {
         return true;
     };
@@ -124,6 +141,9 @@ fn has_majorities_without(node: &Node, missing: &[NodeId]) -> bool {
     groups.all(|group| {
         let present = group.members.iter().filter(|node| !missing.contains(node));
         present.count() * 2 > group.members.len()
+            && group
+                .leader
+                .is_some_and(|leader| !missing.contains(&leader))
     })
 }
 
