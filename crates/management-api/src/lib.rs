@@ -22,6 +22,7 @@ mod policy;
 mod rate;
 mod reload;
 mod relocation;
+pub mod text;
 mod topology;
 mod trouble;
 mod vhost;

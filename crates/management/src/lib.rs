@@ -21,7 +21,6 @@ mod neighbours;
 mod operator_access;
 mod options;
 mod paths;
-mod plural;
 mod process;
 mod prometheus;
 mod reload;

@@ -3,8 +3,7 @@
 //! Pure: figures in, words out. Must not know how the figures are come by.
 
 use management_api::ConsumerLoad;
-
-use crate::plural::counted;
+use management_api::text::counted;
 
 /// What a verdict is read from.
 #[derive(Clone, Debug, Default, PartialEq)]

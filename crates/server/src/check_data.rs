@@ -2,12 +2,12 @@
 //!
 //! Reads no settings and starts nothing. Decides only how the report is told.
 
-use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
 use broker::{CheckError, DataReport};
+use management_api::text::counted;
 
 use crate::failure::EXIT_USAGE;
 
@@ -37,13 +37,6 @@ fn next_step(error: &CheckError) -> &'static str {
         CheckError::Storage(_) => "specify a broker's data directory (its node.data_dir)",
         CheckError::Write { .. } => "specify an empty directory that this user can write to",
     }
-}
-
-/// Formats a count with its noun: "1 record", "2 records".
-fn counted(count: impl Display, noun: &str) -> String {
-    let count = count.to_string();
-    let ending = if count == "1" { "" } else { "s" };
-    format!("{count} {noun}{ending}")
 }
 
 fn words(report: &DataReport) -> String {

@@ -5,6 +5,8 @@
 
 use std::io::{self, IsTerminal};
 
+use management_api::text::needs_escape;
+
 /// Returns the text as a single line without control characters.
 pub(crate) fn line(text: &str) -> String {
     escape_except(text, &[])
@@ -35,15 +37,6 @@ fn escape_except(text: &str, kept: &[char]) -> String {
         }
     }
     escaped
-}
-
-/// Returns true for C0, DEL, C1, the Unicode line separators and the bidirectional controls.
-fn needs_escape(character: char) -> bool {
-    character.is_control()
-        || matches!(
-            character,
-            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
-        )
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use axum::response::sse::{Event as Message, KeepAlive, Sse};
 use broker::observe::{Event, EventListener, Heard};
 use futures::Stream;
 use management_api::EventShape;
+use management_api::text::counted;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +19,6 @@ use crate::access::Caller;
 use crate::error::ApiError;
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::plural::counted;
 use crate::state::Api;
 use crate::time::{iso8601, now_ms};
 

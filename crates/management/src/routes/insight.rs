@@ -13,6 +13,7 @@ use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::Origin;
 use broker_core::storable;
+use management_api::text::counted;
 use management_api::{
     Consumer, ConsumerLoad, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
     RouteAnswer, RouteQuestion, RoutedTo,
@@ -30,7 +31,6 @@ use crate::list::ListQuery;
 use crate::methods::{get, post};
 use crate::neighbours::{self, Question};
 use crate::paths::exchange_name;
-use crate::plural::counted;
 use crate::segments::Path;
 use crate::show;
 use crate::state::Api;

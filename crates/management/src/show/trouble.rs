@@ -8,10 +8,10 @@ use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueRecord;
 use broker_core::queue::TimeoutAction;
 use broker_core::settings::{ConsumerTimeoutAction, QueueKind};
+use management_api::text::counted;
 use management_api::{DeadLettersHeld, QueueFigures};
 use serde_json::{Value, json};
 
-use crate::plural::counted;
 use crate::time::iso8601;
 
 /// All reasons; their order is that of the broker's counts.

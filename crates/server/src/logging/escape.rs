@@ -6,6 +6,7 @@
 use std::error::Error;
 use std::fmt::{self, Write};
 
+use management_api::text::needs_escape;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::field::{RecordFields, VisitOutput};
 use tracing_subscriber::fmt::FormatFields;
@@ -68,13 +69,4 @@ impl<W: Write> Write for EscapingWriter<W> {
         }
         Ok(())
     }
-}
-
-/// Returns true for C0, DEL, C1, the Unicode line separators and the bidirectional controls.
-fn needs_escape(character: char) -> bool {
-    character.is_control()
-        || matches!(
-            character,
-            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
-        )
 }
