@@ -49,7 +49,7 @@ struct Host {
 impl Host {
     /// Opens the socket of a node that lets clients in again.
     fn listen_again(&self, address: SocketAddr) -> Option<TcpListener> {
-        let listener = socket::listen(address, self.options.now().backlog);
+        let listener = platform::listen(address, self.options.now().backlog);
         let opened = listener.and_then(TcpListener::from_std);
         opened
             .inspect_err(|error| {
@@ -83,7 +83,7 @@ impl AmqpServer {
         options: impl Into<LiveOptions>,
     ) -> io::Result<Self> {
         let options = options.into();
-        let listener = socket::listen(address, options.now().backlog)?;
+        let listener = platform::listen(address, options.now().backlog)?;
         Ok(Self {
             listener,
             host: Arc::new(Host {
@@ -107,7 +107,7 @@ impl AmqpServer {
         door: TlsDoor,
     ) -> io::Result<Self> {
         let options = options.into();
-        let listener = socket::listen(address, options.now().backlog)?;
+        let listener = platform::listen(address, options.now().backlog)?;
         Ok(Self {
             listener,
             host: Arc::new(Host {

@@ -1,37 +1,15 @@
-//! Listening sockets, the options of accepted ones, and a way to write that others may use, too. Knows no AMQP.
+//! The options of accepted sockets, and a writer whose socket others may write to.
 
 use std::io::{self, IoSlice};
-use std::net::{Shutdown, SocketAddr};
+use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::SockRef;
 use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
-
-/// Opens a listening socket. Port 0 lets the system choose.
-///
-/// # Errors
-/// What the system says: the address is in use, not ours, or not allowed.
-pub(crate) fn listen(address: SocketAddr, backlog: i32) -> io::Result<std::net::TcpListener> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::STREAM,
-        Some(Protocol::TCP),
-    )?;
-    // A restarted broker takes its port back while old connections still linger.
-    socket.set_reuse_address(true)?;
-    if address.is_ipv6() {
-        // `[::]` serves both families, whatever the system's default is.
-        socket.set_only_v6(false)?;
-    }
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(backlog)?;
-    Ok(socket.into())
-}
 
 /// Sets an accepted socket up: small frames leave at once, and a peer whose machine vanished is
 /// found out by the system even where heartbeats are off.

@@ -132,8 +132,7 @@ impl HttpServer {
         tls: Option<TlsAcceptor>,
         connections_max: usize,
     ) -> io::Result<Self> {
-        let listener = std::net::TcpListener::bind(address)?;
-        listener.set_nonblocking(true)?;
+        let listener = platform::listen(address, platform::BACKLOG_DEFAULT)?;
         let listener = TcpListener::from_std(listener)?;
         Ok(Self {
             listener,

@@ -19,6 +19,7 @@ mod limits;
     allow(unreachable_pub, reason = "tests compile both implementations")
 )]
 mod linux;
+mod listener;
 #[cfg(any(test, feature = "portable", not(target_os = "linux")))]
 #[cfg_attr(
     test,
@@ -34,6 +35,7 @@ use linux as selected;
 use portable as selected;
 
 pub use limits::{open_files_limit, raise_open_files_limit, threads_limit};
+pub use listener::{BACKLOG_DEFAULT, listen};
 pub use selected::{
     abstract_socket_address, lower_thread_priority, memory_limit_bytes, open_files, open_uncached,
     resident_bytes, sync_tree, threads, total_memory_bytes,

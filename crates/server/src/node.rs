@@ -1,7 +1,7 @@
 //! One run of a broker: opened, listening, ready, until it is told to stop; then drained.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -183,7 +183,8 @@ fn cluster(settings: &Settings) -> Result<Option<broker::ClusterOptions>, Failur
     if settings.cluster.nodes.is_empty() {
         return Ok(None);
     }
-    let listener = listen::bind(CLUSTER, settings.listeners.cluster, TcpListener::bind)?;
+    let open = |address| platform::listen(address, platform::BACKLOG_DEFAULT);
+    let listener = listen::bind(CLUSTER, settings.listeners.cluster, open)?;
     let security = link_tls::security(settings)?;
     Ok(listener.map(|listener| wiring::cluster_options(settings, listener, security)))
 }
