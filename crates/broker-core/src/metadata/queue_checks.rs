@@ -12,7 +12,7 @@ use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
 
 /// All that is compared when a quorum queue may be redeclared as a classic one.
-// rabbitmq: rabbit_amqqueue, perform_limited_equivalence_checks
+// rabbitmq: rabbit_amqqueue, perform_limited_equivalence_checks_on_qq_redeclaration
 const COMPARED_WHEN_RELAXED: [&str; 7] = [
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",

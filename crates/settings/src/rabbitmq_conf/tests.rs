@@ -337,6 +337,17 @@ fn tls_options_are_applied() {
 }
 
 #[test]
+fn every_revocation_source_must_be_a_directory_with_a_path() {
+    for source in ["http", "dir"] {
+        let setup = conf(&format!(
+            "{TLS}ssl_options.crl_check = peer\nssl_options.crl_sources.0 = dir\n\
+             ssl_options.crl_sources.0.path = /crls\nssl_options.crl_sources.1 = {source}"
+        ));
+        assert_eq!(setup.severities(), [true], "{source}");
+    }
+}
+
+#[test]
 fn a_listener_stays_closed_if_its_protection_is_not_supported() {
     for line in [
         "ssl_options.crl_check = true",

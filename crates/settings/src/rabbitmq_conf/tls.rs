@@ -135,7 +135,12 @@ fn revocation(conf: &mut Translation<'_>, scope: &Scope, verifies: bool) {
         return;
     }
     for source in scope.all(conf, "crl_sources.*") {
-        if conf.value(source) != "dir" {
+        // rabbitmq: a source is `http`, or `dir` with a `path`
+        let path = format!("{}.path", conf.entries[source].name);
+        let has_path = directories
+            .iter()
+            .any(|index| conf.entries[*index].name == path);
+        if conf.value(source) != "dir" || !has_path {
             conf.outcomes[source] = unmet.clone();
         }
     }
