@@ -202,18 +202,24 @@ pub(super) fn node_alarms(shell: &Shell) -> Result<Vec<(String, &'static str)>> 
     Ok(alarms)
 }
 
-// rabbitmq: succeeds during an alarm since 4.3, so a probe that runs it does not restart the node
-fn check_local_alarms(shell: &Shell, _: &Asked) -> Result<()> {
+// rabbitmq: as documented up to 4.2; in 4.3 the command does nothing
+fn check_local_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
     let node = node(shell)?;
+    asked.banner(&format!(
+        "Asking node {node} to report any local resource alarms ..."
+    ));
+    let Some(why) = check(shell, "local-alarms")? else {
+        print_line(&format!("Node {node} reported no local alarms"));
+        return Ok(());
+    };
     let alarms = node_alarms(shell)?;
     let local = sentences(alarms.iter().filter(|(name, _)| *name == node));
-    if local.is_empty() {
-        print_line(&format!("Node {node} reported no local alarms"));
-    }
-    for sentence in &local {
-        print_line(sentence);
-    }
-    Ok(())
+    // The alarm may have cleared between the two requests.
+    Err(failed(if local.is_empty() {
+        why
+    } else {
+        local.join("; ")
+    }))
 }
 
 // rabbitmq: kept for scripts that still call it

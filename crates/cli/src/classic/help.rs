@@ -20,6 +20,8 @@ Common options:
       --formatter FORMAT   Format of lists: table, pretty_table, json, json_stream or csv
   -q, --quiet              Do not print informational messages
   -s, --silent             Do not print informational messages or table headers
+  -l, --longnames          No effect: nodes are addressed by URL, not by Erlang node name
+      --erlang-cookie TEXT No effect: commands log in over HTTP
 ";
 
 /// Every command, by topic.
@@ -350,7 +352,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             (
                 "check_local_alarms",
                 "",
-                "Show the node's alarms. As in RabbitMQ 4.3, only check_alarms fails on one.",
+                "Fail if this node has a resource alarm.",
             ),
             ("listeners", "", "List listeners."),
             (
@@ -457,7 +459,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             (
                 "wait",
                 "[PID_FILE|--pid PID]",
-                "Same as await_startup, which needs no process ID.",
+                "Wait until the node is ready; fail if process PID ends first. PID_FILE is not read.",
             ),
             (
                 "await_online_nodes",
@@ -527,7 +529,7 @@ const TOPICS: &[(&str, &[Entry])] = &[
             (
                 "node_health_check",
                 "",
-                "Deprecated. Use check_running and check_alarms.",
+                "Deprecated; always succeeds. Use check_running and check_alarms.",
             ),
             (
                 "post_upgrade",

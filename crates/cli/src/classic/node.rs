@@ -1,13 +1,15 @@
 //! `status` and the other verbs about nodes and the cluster.
 
 use management_api::api_path;
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 use serde_json::{Map, Value, json};
 use settings::ByteSize;
 
 use crate::commands::cluster;
 use crate::commands::list::node;
 use crate::commands::wait::{is_ready, until};
-use crate::failure::{Failure, Result, SOFTWARE, USAGE};
+use crate::failure::{Failure, Result, SOFTWARE, UNAVAILABLE, USAGE};
 use crate::output::{cell, count_of};
 use crate::shell::{Shell, print};
 
@@ -25,7 +27,7 @@ pub(super) const VERBS: Verbs = &[
     ("memory_breakdown", memory_breakdown),
     ("await_startup", await_startup),
     ("await_online_nodes", await_online_nodes),
-    ("wait", await_startup),
+    ("wait", wait),
     ("set_cluster_name", set_cluster_name),
     ("enable_feature_flag", enable_feature_flag),
     ("environment", environment),
@@ -435,6 +437,27 @@ fn server_version(shell: &Shell, asked: &Asked) -> Result<()> {
 
 fn await_startup(shell: &Shell, _: &Asked) -> Result<()> {
     until(shell, "the broker is ready", || is_ready(shell))
+}
+
+/// A PID file is not read: the broker writes none, so an existing one was left by RabbitMQ.
+fn wait(shell: &Shell, asked: &Asked) -> Result<()> {
+    let Some(number) = asked.number::<i32>("pid")? else {
+        return await_startup(shell, asked);
+    };
+    let pid = Some(number)
+        .filter(|number| *number > 0)
+        .and_then(Pid::from_raw);
+    let pid = pid.ok_or_else(|| Failure::usage(format!("'{number}' is not a process ID")))?;
+    until(shell, "the broker is ready", || {
+        if is_ready(shell)? {
+            return Ok(true);
+        }
+        if test_kill_process(pid) != Err(Errno::SRCH) {
+            return Ok(false);
+        }
+        let what = format!("process {number} is not running, and the broker is not ready");
+        Err(Failure::new(UNAVAILABLE, what).next("check the broker's log"))
+    })
 }
 
 fn await_online_nodes(shell: &Shell, asked: &Asked) -> Result<()> {

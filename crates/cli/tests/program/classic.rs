@@ -344,14 +344,44 @@ fn quorum_status_names_the_node() {
 }
 
 #[test]
-fn check_local_alarms_reports_an_alarm() {
+fn the_alarm_checks_fail_during_an_alarm() {
     let stage = Stage::set();
-    stage.run("set_vm_memory_high_watermark 0").ok();
     let shown = stage.run("check_local_alarms").ok();
-    assert!(
-        shown.contains("Memory alarm on node rabbit@test"),
-        "{shown}"
-    );
+    assert!(shown.contains("reported no local alarms"), "{shown}");
+    stage.run("set_vm_memory_high_watermark 0").ok();
+    for check in ["check_local_alarms", "check_alarms"] {
+        let shown = stage.run(check).fails_with(69);
+        assert!(
+            shown.contains("Memory alarm on node rabbit@test"),
+            "{shown}"
+        );
+    }
+    stage.run("health local-alarms").fails_with(69);
+}
+
+#[test]
+fn wait_fails_if_the_process_ends_before_the_broker_is_ready() {
+    let stage = Stage::set();
+    let link = stage.folder().join("rabbitmqctl");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_sluicectl"), &link).expect("a link");
+    let wait = |pid: u32, timeout: &str| {
+        let mut command = std::process::Command::new(&link);
+        command
+            .env_clear()
+            .env("SLUICECTL_CONFIG", stage.folder().join("contexts.yaml"))
+            .env("SLUICECTL_URL", format!("http://{}", stage.api))
+            .args(["wait", "--pid", &pid.to_string(), "--timeout", timeout]);
+        crate::stage::Ran::of(command.output().expect("the program"))
+    };
+    wait(std::process::id(), "30").ok();
+    wait(0, "30").fails_with(64);
+
+    stage.run("suspend_listeners").ok();
+    let mut ended = stage.command().arg("--version").spawn().expect("a process");
+    ended.wait().expect("its exit status");
+    let error = wait(ended.id(), "30").fails_with(69);
+    assert!(error.contains("is not running"), "{error}");
+    wait(std::process::id(), "0.2").fails_with(75);
 }
 
 #[test]
