@@ -17,11 +17,15 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::{HeaderValue, Uri};
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, Body, Proxy, http};
 
 use crate::REASON_HEADER;
 use crate::error::ErrorBody;
 use crate::operator::{KEY_FILE_ROUTE, KeyFileLocation, OPERATOR_KEY_HEADER, read_operator_key};
+use crate::server_verifier::ServerVerifier;
+use crate::tls_connector::TlsConnector;
 
 /// Most bytes of an answer: the queues of a large broker, or its definitions.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
@@ -35,7 +39,7 @@ pub struct ClientOptions {
     pub credentials: Option<(String, String)>,
     /// Longest time for a whole request; `None` waits as long as it takes.
     pub timeout: Option<Duration>,
-    /// Certificates in PEM that vouch for the server; needed for `https`.
+    /// CA certificates, or the server's own certificate, in PEM; needed for `https`.
     pub certificates: Vec<u8>,
     /// Takes any certificate.
     pub insecure: bool,
@@ -127,10 +131,15 @@ impl Client {
         chain: &[u8],
         key: &[u8],
     ) -> Result<Self, ClientError> {
-        Self::build(options, Some(client_certificate(chain, key)?))
+        Self::build(options, Some((chain, key)))
     }
 
-    fn build(options: ClientOptions, certificate: Option<ClientCert>) -> Result<Self, ClientError> {
+    fn build(
+        options: ClientOptions,
+        identity: Option<(&[u8], &[u8])>,
+    ) -> Result<Self, ClientError> {
+        let certificate = identity.map(|(chain, key)| client_certificate(chain, key));
+        let certificate = certificate.transpose()?;
         let url = options.url.trim_end_matches('/').to_owned();
         if !(url.starts_with("http://") || url.starts_with("https://")) {
             return Err(ClientError::Options(format!(
@@ -140,14 +149,24 @@ impl Client {
         // A proxy cannot reach this machine's loopback interface, and must not see its passwords.
         let is_local = url.parse().is_ok_and(|url| is_this_machine(&url));
         let proxy = Proxy::try_from_env().filter(|_| !is_local);
-        let agent = Agent::config_builder()
+        let config = Agent::config_builder()
             .proxy(proxy)
             .timeout_global(options.timeout)
             .http_status_as_error(false)
             .tls_config(tls(&options, certificate)?)
             .user_agent(concat!("sluicemq-client/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .new_agent();
+            .build();
+        let agent = if url.starts_with("https://") && !options.insecure {
+            let tls = verifying_tls(&options.certificates, identity)
+                .map_err(|error| ClientError::Options(format!("invalid certificates: {error}")))?;
+            let connector =
+                ().chain(ConnectProxyConnector::default())
+                    .chain(TcpConnector::default())
+                    .chain(TlsConnector(Arc::new(tls)));
+            Agent::with_parts(config, connector, DefaultResolver::default())
+        } else {
+            config.new_agent()
+        };
         let credentials = options.credentials;
         let authorization = credentials.map(|(user, password)| basic(&user, &password));
         Ok(Self {
@@ -476,6 +495,27 @@ fn tls(options: &ClientOptions, certificate: Option<ClientCert>) -> Result<TlsCo
     Ok(config
         .root_certs(RootCerts::from(certificates.into_iter()))
         .build())
+}
+
+/// Returns the configuration for a server that is verified. All arguments are PEM.
+fn verifying_tls(
+    trusted: &[u8],
+    identity: Option<(&[u8], &[u8])>,
+) -> Result<rustls::ClientConfig, Box<dyn std::error::Error>> {
+    let certificates = |pem: &[u8]| -> Result<Vec<CertificateDer<'static>>, _> {
+        CertificateDer::pem_slice_iter(pem).collect::<Result<_, rustls::pki_types::pem::Error>>()
+    };
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier = ServerVerifier::new(certificates(trusted)?, provider.clone())?;
+    let builder = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(match identity {
+        Some((chain, key)) => builder
+            .with_client_auth_cert(certificates(chain)?, PrivateKeyDer::from_pem_slice(key)?)?,
+        None => builder.with_no_client_auth(),
+    })
 }
 
 fn refusal(status: u16, body: &[u8]) -> ClientError {

@@ -22,7 +22,11 @@ mod policy;
 mod rate;
 mod reload;
 mod relocation;
+#[cfg(feature = "client")]
+mod server_verifier;
 pub mod text;
+#[cfg(feature = "client")]
+mod tls_connector;
 mod topology;
 mod trouble;
 mod vhost;

@@ -7,4 +7,5 @@ mod local_access;
 mod native;
 mod policies;
 mod rabbitmqadmin;
+mod self_signed;
 mod stage;
