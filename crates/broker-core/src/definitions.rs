@@ -5,10 +5,16 @@
 
 mod export;
 mod import;
+mod progress;
+mod report;
+mod unsupported;
 
 use serde::{Deserialize, Serialize};
 
-pub use import::{parse_default_queue_type, parse_tags};
+pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
+pub use progress::{ImportProgress, PendingChange};
+pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
+pub use unsupported::{SKIPPED_STREAMS_PARAMETER, idle_parameter_warning, record_skipped_streams};
 
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;

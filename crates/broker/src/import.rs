@@ -1,77 +1,92 @@
-//! Changes of definitions, put through the one door in their order.
+//! Applies the changes of a definitions import in order, and logs what was left out.
 
-use std::collections::HashSet;
 use std::mem::{Discriminant, discriminant};
 
-use broker_core::metadata::{Destination, MetadataChange, QueueDeclaration};
+use broker_core::definitions::{
+    ImportError, ImportPlan, ImportProgress, ImportReport, record_skipped_streams,
+};
+use broker_core::metadata::MetadataChange;
 use broker_core::{QueueName, Refusal, VhostName};
 
 use crate::broker::Broker;
 
 impl Broker {
-    /// Applies the changes of definitions one after the other. Queues of a type or with a feature that
-    /// this broker has not are passed over with their bindings, so that definitions of a RabbitMQ cluster can
-    /// be taken over without its streams; they are answered.
+    /// Like [`Broker::import_plan`], but returns only the queues that were skipped.
     ///
     /// # Errors
-    /// The first refusal. What is of the same kind as the refused change is still made, what comes behind is
-    /// not.
-    // rabbitmq: definitions import
+    /// The first refusal.
     pub async fn import(
         &self,
         changes: Vec<MetadataChange>,
     ) -> Result<Vec<(VhostName, QueueName)>, Refusal> {
-        let mut skipped: Vec<(VhostName, QueueName)> = Vec::new();
-        let mut skipped_queues = HashSet::new();
-        let mut refused: Option<(Discriminant<MetadataChange>, Refusal)> = None;
-        for change in changes {
+        let report = ImportReport::default();
+        match self.import_plan(ImportPlan { changes, report }).await {
+            Ok(report) => Ok(report.unsupported_queues),
+            Err(error) => Err(error.refusal),
+        }
+    }
+
+    /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings,
+    /// so that the definitions of a RabbitMQ cluster can be imported without its streams.
+    ///
+    /// # Errors
+    /// The first refusal. The remaining changes of the same kind are still applied; later kinds
+    /// are not.
+    // rabbitmq: definitions import
+    pub async fn import_plan(&self, plan: ImportPlan) -> Result<ImportReport, Box<ImportError>> {
+        let mut progress = ImportProgress::new(plan.report);
+        let mut refused: Option<(Discriminant<MetadataChange>, Box<ImportError>)> = None;
+        for change in plan.changes {
             if let Some((kind, _)) = &refused
                 && *kind != discriminant(&change)
             {
                 break;
             }
-            if is_about(&change, &skipped_queues) {
-                continue;
-            }
-            let Err(refusal) = self.apply(&change).await else {
+            let pending = progress.begin(&change, &self.metadata());
+            let Some(pending) = pending else {
                 continue;
             };
-            match (&change, missing_feature(&refusal)) {
-                (MetadataChange::DeclareQueue(wanted), Some(feature)) => {
-                    let QueueDeclaration { vhost, queue, .. } = wanted;
-                    tracing::warn!(%vhost, %queue, feature, "skipped a queue in the imported definitions: it uses an unsupported feature");
-                    skipped.push((vhost.clone(), queue.clone()));
-                    skipped_queues.insert((vhost.clone(), queue.clone()));
-                }
-                _ => {
-                    refused.get_or_insert((discriminant(&change), refusal));
-                }
+            let applied = self.apply(&change).await;
+            let finished = progress.finish(pending, applied, &self.metadata());
+            if let Err(error) = finished {
+                refused.get_or_insert((discriminant(&change), error));
             }
         }
+        let report = progress.into_report();
+        log(&report, refused.is_none());
+        self.record_skipped_streams(&report).await;
         match refused {
-            Some((_, refusal)) => Err(refusal),
-            None => Ok(skipped),
+            Some((_, error)) => Err(error),
+            None => Ok(report),
+        }
+    }
+
+    async fn record_skipped_streams(&self, report: &ImportReport) {
+        let change = record_skipped_streams(&self.metadata(), &report.unsupported_queues);
+        if let Some(change) = change
+            && let Err(refusal) = self.apply(&change).await
+        {
+            tracing::warn!(%refusal, "failed to record the skipped streams for `sluicectl doctor`");
         }
     }
 }
 
-/// What a queue wants that this broker has not.
-fn missing_feature(refusal: &Refusal) -> Option<&str> {
-    match refusal {
-        Refusal::QueueTypeNotImplemented { queue_type, .. } => Some(queue_type),
-        Refusal::DeprecatedFeature { feature } => Some(feature),
-        _ => None,
+fn log(report: &ImportReport, is_finished: bool) {
+    for note in &report.skipped {
+        tracing::warn!("definitions import skipped {note}");
     }
-}
-
-fn is_about(change: &MetadataChange, skipped: &HashSet<(VhostName, QueueName)>) -> bool {
-    let MetadataChange::Bind {
-        vhost,
-        destination: Destination::Queue(queue),
-        ..
-    } = change
-    else {
-        return false;
+    for note in &report.warnings {
+        tracing::warn!("definitions import: {note}");
+    }
+    let message = match is_finished {
+        true => "definitions imported",
+        false => "definitions import stopped at a refused object; earlier changes are kept",
     };
-    skipped.contains(&(vhost.clone(), queue.clone()))
+    tracing::info!(
+        created = report.created.len(),
+        changed = report.changed.len(),
+        unchanged = report.unchanged,
+        skipped = report.skipped.len(),
+        "{message}"
+    );
 }

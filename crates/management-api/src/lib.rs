@@ -14,6 +14,7 @@ mod flow;
 mod health;
 #[cfg(feature = "client")]
 mod http;
+mod import;
 mod insight;
 mod message;
 mod operator;
@@ -48,6 +49,7 @@ pub use flow::{AlarmLimits, ChannelHold, HeldBy, HeldChannel, QueueFlow};
 pub use health::{Alarm, Health};
 #[cfg(feature = "client")]
 pub use http::{Answered, Client, ClientError, ClientOptions, api_path, encoded};
+pub use import::{ImportItem, ImportReport};
 pub use insight::{
     ConsumerLoad, EventShape, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
     RouteAnswer, RouteQuestion, RoutedTo,

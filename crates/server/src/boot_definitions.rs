@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use auth::HashedPassword;
 use broker::Broker;
-use broker_core::definitions::Definitions;
-use broker_core::metadata::MetadataChange;
+use broker_core::Metadata;
+use broker_core::definitions::{Definitions, idle_parameter_warning};
+use broker_core::metadata::{MetadataChange, Parameter};
 use broker_core::term::Term;
-use broker_core::{Metadata, Refusal};
 use settings::{Place, Problem, Settings, SettingsError};
 use sha2::{Digest, Sha256};
 
@@ -50,17 +50,11 @@ pub(crate) async fn import(
         return Ok(false);
     }
     for (file, definitions) in &files {
-        let imported = import_one(broker, definitions).await;
-        let (changes, skipped) = imported.map_err(|refusal| {
-            // A refusal does not always name its object; a dry run finds it.
-            let metadata = Metadata::clone(&broker.metadata());
-            let described = DryRun::new(metadata, false).import(definitions).err();
-            refused(file, described.unwrap_or_else(|| refusal.to_string()))
-        })?;
-        tracing::info!(
-            file = %file.display(), changes, skipped_queues = skipped,
-            "definitions imported"
-        );
+        tracing::info!(file = %file.display(), "importing definitions");
+        let plan = definitions.plan(&broker.metadata());
+        let plan = plan.map_err(|refusal| refused(file, refusal.to_string()))?;
+        let imported = broker.import_plan(plan).await;
+        imported.map_err(|error| refused(file, error.to_string()))?;
     }
     let remember = MetadataChange::SetGlobalParameter {
         name: HASH_PARAMETER.into(),
@@ -71,11 +65,20 @@ pub(crate) async fn import(
     Ok(true)
 }
 
-/// Answers how many changes it took, and how many queues are left out.
-async fn import_one(broker: &Broker, definitions: &Definitions) -> Result<(usize, usize), Refusal> {
-    let changes = definitions.changes(&broker.metadata())?;
-    let count = changes.len();
-    Ok((count, broker.import(changes).await?.len()))
+/// Logs the stored shovels and federation upstreams, which do not run.
+pub(crate) fn log_idle_parameters(broker: &Broker) {
+    let metadata = broker.metadata();
+    for parameter in metadata.vhosts().flat_map(|vhost| vhost.parameters()) {
+        let Parameter {
+            component,
+            vhost,
+            name,
+            ..
+        } = parameter;
+        if let Some(warning) = idle_parameter_warning(component) {
+            tracing::warn!(%vhost, "{component} {name:?}: {warning}");
+        }
+    }
 }
 
 fn refused(path: &Path, why: String) -> DefinitionsError {

@@ -1,9 +1,7 @@
 //! Imports definitions into metadata in memory, to find what a real import would refuse.
 
-use std::collections::BTreeSet;
-
-use broker_core::definitions::Definitions;
-use broker_core::metadata::{Destination, VhostRecord};
+use broker_core::definitions::{Definitions, ImportPlan, ImportProgress};
+use broker_core::metadata::VhostRecord;
 use broker_core::{Metadata, MetadataChange, Refusal, storable};
 
 const MUST_EXIST: &str = "the start fails unless the data directory has it";
@@ -13,7 +11,7 @@ pub(crate) struct DryRun {
     metadata: Metadata,
     /// Whether the broker has stored objects that `metadata` lacks.
     has_unknown_objects: bool,
-    /// What a real import would skip, or accept only if an object is already stored.
+    /// What a real import would skip or warn about, or accept only if an object is already stored.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -26,51 +24,35 @@ impl DryRun {
         }
     }
 
-    /// Applies the definitions as `Broker::import` does. The error names the refused object.
+    /// Applies the definitions in memory. The error names the refused object.
     pub(crate) fn import(&mut self, definitions: &Definitions) -> Result<(), String> {
-        let mut skipped = BTreeSet::new();
-        for change in self.changes(definitions)? {
-            if let MetadataChange::Bind {
-                vhost,
-                destination: Destination::Queue(queue),
-                ..
-            } = &change
-                && skipped.contains(&(vhost.to_string(), queue.to_string()))
-            {
-                continue;
-            }
-            storable::check_change(&change).map_err(|refusal| describe(&change, &refusal))?;
-            let Err(refusal) = self.metadata.apply(&change) else {
+        let plan = self.plan(definitions)?;
+        let mut progress = ImportProgress::new(plan.report);
+        for change in &plan.changes {
+            let Some(pending) = progress.begin(change, &self.metadata) else {
                 continue;
             };
-            let text = describe(&change, &refusal);
-            match (&change, &refusal) {
-                (
-                    MetadataChange::DeclareQueue(wanted),
-                    Refusal::QueueTypeNotImplemented { .. } | Refusal::DeprecatedFeature { .. },
-                ) => {
-                    skipped.insert((wanted.vhost.to_string(), wanted.queue.to_string()));
-                    self.warnings.push(format!("{text}; the queue is skipped"));
-                }
-                (
-                    _,
-                    Refusal::VhostOrUserNotFound { .. }
-                    | Refusal::UserNotFound { .. }
-                    | Refusal::ExchangeNotFound { .. }
-                    | Refusal::QueueNotFound { .. },
-                ) if self.has_unknown_objects => {
-                    self.warnings.push(format!("{text}; {MUST_EXIST}"));
-                }
-                _ => return Err(text),
+            let applied = storable::check_change(change).and_then(|()| self.metadata.apply(change));
+            let Err(error) = progress.finish(pending, applied, &self.metadata) else {
+                continue;
+            };
+            if !(self.has_unknown_objects && is_missing_object(&error.refusal)) {
+                return Err(error.to_string());
             }
+            self.warnings.push(format!("{error}; {MUST_EXIST}"));
         }
+        let report = progress.into_report();
+        let skipped = report.skipped.iter().map(|note| format!("skipped {note}"));
+        self.warnings.extend(skipped);
+        self.warnings
+            .extend(report.warnings.iter().map(ToString::to_string));
         Ok(())
     }
 
-    /// Returns the changes, after creating the virtual hosts that the broker may have stored.
-    fn changes(&mut self, definitions: &Definitions) -> Result<Vec<MetadataChange>, String> {
+    /// Returns the plan, after creating the virtual hosts that the broker may have stored.
+    fn plan(&mut self, definitions: &Definitions) -> Result<ImportPlan, String> {
         loop {
-            match definitions.changes(&self.metadata) {
+            match definitions.plan(&self.metadata) {
                 Err(Refusal::DefinitionsVhostMissing { vhost })
                     if self.has_unknown_objects && !vhost.as_str().is_empty() =>
                 {
@@ -87,32 +69,12 @@ impl DryRun {
     }
 }
 
-fn describe(change: &MetadataChange, refusal: &Refusal) -> String {
-    use MetadataChange as C;
-    let why = match refusal {
-        // The virtual host has been checked before. RabbitMQ's text names neither.
-        Refusal::VhostOrUserNotFound { user, .. } => format!("user \"{user}\" is not defined"),
-        other => other.to_string(),
-    };
-    let (object, vhost) = match change {
-        C::PutUser { user, .. } | C::SetUserLimits { user, .. } => {
-            return format!("user \"{user}\": {why}");
-        }
-        C::PutVhost { vhost, .. } | C::SetVhostLimits { vhost, .. } => {
-            return format!("vhost \"{vhost}\": {why}");
-        }
-        C::SetGlobalParameter { name, .. } => return format!("global parameter {name:?}: {why}"),
-        C::SetPermission { user, vhost, .. } | C::SetTopicPermission { user, vhost, .. } => {
-            (format!("permissions of user \"{user}\""), vhost)
-        }
-        C::SetPolicy { policy, vhost, .. } => (format!("policy {:?}", policy.name), vhost),
-        C::SetParameter { name, vhost, .. } => (format!("parameter {name:?}"), vhost),
-        C::DeclareExchange {
-            exchange, vhost, ..
-        } => (format!("exchange \"{exchange}\""), vhost),
-        C::DeclareQueue(wanted) => (format!("queue \"{}\"", wanted.queue), &wanted.vhost),
-        C::Bind { source, vhost, .. } => (format!("binding from exchange \"{source}\""), vhost),
-        _ => return why,
-    };
-    format!("{object} in vhost \"{vhost}\": {why}")
+fn is_missing_object(refusal: &Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::VhostOrUserNotFound { .. }
+            | Refusal::UserNotFound { .. }
+            | Refusal::ExchangeNotFound { .. }
+            | Refusal::QueueNotFound { .. }
+    )
 }

@@ -234,6 +234,7 @@ async fn prepare(
     first_run::settle_defaults(broker, wiring::defaults(settings))
         .await
         .map_err(Failure::Prepare)?;
+    boot_definitions::log_idle_parameters(broker);
     let definitions = &settings.definitions;
     let imported = match &definitions.path {
         Some(path) => boot_definitions::import(broker, path, definitions.skip_if_unchanged)

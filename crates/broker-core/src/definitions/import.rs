@@ -1,13 +1,16 @@
 //! From definitions to changes.
 //!
-//! Importing adds and updates, never deletes: queues and exchanges that exist are left as they are
-//! and are not compared. Applying the changes in order gives what the definitions say.
+//! Importing adds and updates, never deletes: queues and exchanges that exist are left as they are.
+//! Applying the changes in order gives what the definitions say. The plan's report names every
+//! element that yields no change.
 
 use amqp::Table;
 
+use super::report::{ImportReport, ImportedObject};
+use super::unsupported::{drop_retired_arguments, drop_retired_policy_keys};
 use super::{
-    BindingDefinition, Definitions, ParameterDefinition, QueueDefinition, UserDefinition,
-    VhostDefinition, VhostMetadata,
+    BindingDefinition, Definitions, ParameterDefinition, UserDefinition, VhostDefinition,
+    VhostMetadata,
 };
 use crate::arguments::QUEUE_TYPE;
 use crate::metadata::{
@@ -15,7 +18,7 @@ use crate::metadata::{
     is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
-use crate::policy::{PolicyForm, PolicyOrigin, PolicyScope};
+use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use crate::refusal::{Refusal, ResourceKind, Result};
 use crate::settings::QueueKind;
 use crate::storable::table_of;
@@ -32,6 +35,17 @@ const HASHING_RELEASE: (u32, u32) = (3, 6);
 // rabbitmq: definitions import passes over them
 fn is_predeclared(name: &str) -> bool {
     name.is_empty() || name.starts_with("amq.")
+}
+
+const RESERVED_NAME: &str = "its name is empty or begins with the reserved prefix amq.";
+
+/// The changes that import definitions.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ImportPlan {
+    /// The changes, in the order in which they must be applied.
+    pub changes: Vec<MetadataChange>,
+    /// The elements that yield no change, and the settings that were dropped.
+    pub report: ImportReport,
 }
 
 impl Definitions {
@@ -69,6 +83,14 @@ impl Definitions {
     /// defined, and those of `table_of` for arguments. Everything else shows when the changes are
     /// applied.
     pub fn changes(&self, metadata: &Metadata) -> Result<Vec<MetadataChange>> {
+        Ok(self.plan(metadata)?.changes)
+    }
+
+    /// Returns [`Definitions::changes`] together with what they leave out.
+    ///
+    /// # Errors
+    /// Those of [`Definitions::changes`].
+    pub fn plan(&self, metadata: &Metadata) -> Result<ImportPlan> {
         self.check_elements()?;
         let mut import = Import::new(metadata, None);
         import.users(
@@ -78,7 +100,7 @@ impl Definitions {
         import.vhosts(self.vhosts.as_deref().unwrap_or_default());
         import.permissions(self)?;
         import.in_vhosts(self)?;
-        Ok(import.changes)
+        Ok(import.into_plan())
     }
 
     /// An element whose name was forgotten would otherwise become one with an empty name, and a type that nobody knows
@@ -118,10 +140,19 @@ impl Definitions {
         metadata: &Metadata,
         vhost: &VhostName,
     ) -> Result<Vec<MetadataChange>> {
+        Ok(self.plan_in(metadata, vhost)?.changes)
+    }
+
+    /// Returns [`Definitions::changes_in`] together with what they leave out.
+    ///
+    /// # Errors
+    /// Those of [`Definitions::changes_in`].
+    pub fn plan_in(&self, metadata: &Metadata, vhost: &VhostName) -> Result<ImportPlan> {
         let mut import = Import::new(metadata, Some(vhost.clone()));
         import.vhost_of(None)?;
+        import.skip_cluster_objects(self);
         import.in_vhosts(self)?;
-        Ok(import.changes)
+        Ok(import.into_plan())
     }
 }
 
@@ -132,6 +163,7 @@ struct Import<'a> {
     /// Vhosts that the definitions bring.
     defined: Vec<VhostName>,
     changes: Vec<MetadataChange>,
+    report: ImportReport,
 }
 
 impl<'a> Import<'a> {
@@ -141,6 +173,56 @@ impl<'a> Import<'a> {
             into,
             defined: Vec::new(),
             changes: Vec::new(),
+            report: ImportReport::default(),
+        }
+    }
+
+    fn into_plan(self) -> ImportPlan {
+        ImportPlan {
+            changes: self.changes,
+            report: self.report,
+        }
+    }
+
+    /// Reports the sections that an import into one virtual host does not read.
+    fn skip_cluster_objects(&mut self, definitions: &Definitions) {
+        let mut skip = |kind: &'static str, vhost: Option<&VhostName>, name: &str| {
+            let object = ImportedObject::new(kind, vhost, name);
+            self.report.skip(
+                object,
+                "an import into one virtual host does not include it",
+            );
+        };
+        for user in definitions.users.iter().flatten() {
+            skip("user", None, &user.name);
+        }
+        for vhost in definitions.vhosts.iter().flatten() {
+            skip("vhost", None, &vhost.name);
+        }
+        for permission in definitions.permissions.iter().flatten() {
+            skip(
+                "permissions",
+                Some(&permission.vhost),
+                permission.user.as_str(),
+            );
+        }
+        for permission in definitions.topic_permissions.iter().flatten() {
+            let name = format!("{}/{}", permission.user, permission.exchange);
+            skip("topic_permissions", Some(&permission.vhost), &name);
+        }
+        for parameter in definitions.global_parameters.iter().flatten() {
+            skip("global_parameter", None, &parameter.name);
+        }
+    }
+
+    /// Reports a queue or exchange that exists. `declaration` is only compared with it.
+    fn keep_existing(&mut self, object: ImportedObject, declaration: Result<MetadataChange>) {
+        match declaration.and_then(|change| self.metadata.check(&change)) {
+            Ok(()) => self.report.unchanged += 1,
+            Err(refusal) => {
+                let reason = format!("it exists with other settings, which are kept: {refusal}");
+                self.report.skip(object, reason);
+            }
         }
     }
 
@@ -184,6 +266,11 @@ impl<'a> Import<'a> {
     fn vhosts(&mut self, vhosts: &[VhostDefinition]) {
         for definition in vhosts {
             let vhost = VhostName::new(&definition.name);
+            if definition.queue_type() == Some("stream") {
+                let reason = "dropped its default queue type: streams are not supported";
+                self.report
+                    .warn(ImportedObject::new("vhost", None, &vhost), reason);
+            }
             let mut record = vhost_record(definition);
             record.tracing = self
                 .existing(&vhost)
@@ -272,38 +359,69 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// What a file holds stays the file's.
-    fn policy(&mut self, vhost: VhostName, scope: PolicyScope, policy: PolicyForm) {
-        let is_of_file = self
+    fn policy(&mut self, vhost: VhostName, scope: PolicyScope, mut policy: PolicyForm) {
+        let object = ImportedObject::policy(&vhost, scope, &policy.name);
+        let retired = drop_retired_policy_keys(&mut policy).join(", ");
+        if !retired.is_empty() && policy.definition == Some(Term::Map(Vec::new())) {
+            let reason = format!("it has only keys that RabbitMQ 4 has retired: {retired}");
+            self.report.skip_unsupported(object, reason);
+            return;
+        }
+        let of_file = self
             .existing(&vhost)
             .and_then(|found| found.policies(scope).find(&policy.name))
-            .is_some_and(|current| current.origin == PolicyOrigin::File);
-        if !is_of_file {
-            self.changes.push(MetadataChange::SetPolicy {
-                vhost,
-                scope,
-                policy,
-            });
+            .filter(|current| current.origin == PolicyOrigin::File);
+        if let Some(current) = of_file {
+            let wanted = Policy::parse(&policy, scope, PolicyOrigin::File, &vhost);
+            if wanted.is_ok_and(|wanted| wanted == *current) {
+                self.report.unchanged += 1;
+            } else {
+                let reason = "a policy file defines it differently; change it in that file";
+                self.report.skip_unsupported(object, reason);
+            }
+            return;
         }
+        if !retired.is_empty() {
+            let reason = format!("dropped keys that RabbitMQ 4 has retired: {retired}");
+            self.report.warn(object, reason);
+        }
+        self.changes.push(MetadataChange::SetPolicy {
+            vhost,
+            scope,
+            policy,
+        });
     }
 
     fn exchanges(&mut self, definitions: &Definitions) -> Result<()> {
         for exchange in definitions.exchanges.iter().flatten() {
             let vhost = self.vhost_of(exchange.vhost.as_ref())?;
+            let name = exchange.name.as_str();
+            let object = ImportedObject::new("exchange", Some(&vhost), name);
+            if is_predeclared(name) {
+                match self.is_made(&vhost, ResourceKind::Exchange, name) {
+                    true => self.report.unchanged += 1,
+                    false => self.report.skip(object, RESERVED_NAME),
+                }
+                continue;
+            }
             let exists = self
                 .existing(&vhost)
-                .is_some_and(|found| found.exchange(exchange.name.as_str()).is_some());
-            if !exists && !is_predeclared(exchange.name.as_str()) {
-                let what = format!("the argument table of exchange '{}'", exchange.name);
-                self.changes.push(MetadataChange::DeclareExchange {
+                .is_some_and(|found| found.exchange(name).is_some());
+            let what = format!("the argument table of exchange '{name}'");
+            let declaration = table_of(&exchange.arguments, what).map(|arguments| {
+                MetadataChange::DeclareExchange {
                     vhost,
                     exchange: exchange.name.clone(),
                     exchange_type: exchange.kind.clone(),
                     durable: exchange.durable,
                     auto_delete: exchange.auto_delete,
                     internal: exchange.internal,
-                    arguments: table_of(&exchange.arguments, what)?,
-                });
+                    arguments,
+                }
+            });
+            match exists {
+                true => self.keep_existing(object, declaration),
+                false => self.changes.push(declaration?),
             }
         }
         Ok(())
@@ -312,27 +430,46 @@ impl<'a> Import<'a> {
     fn queues(&mut self, definitions: &Definitions) -> Result<()> {
         for queue in definitions.queues.iter().flatten() {
             let vhost = self.vhost_of(queue.vhost.as_ref())?;
+            let name = queue.name.as_str();
+            let object = ImportedObject::new("queue", Some(&vhost), name);
             let found = self.existing(&vhost);
-            let exists = found.is_some_and(|found| found.queue(queue.name.as_str()).is_some());
+            let exists = found.is_some_and(|found| found.queue(name).is_some());
+            if is_predeclared(name) {
+                match exists {
+                    true => self.report.unchanged += 1,
+                    false => self.report.skip(object, RESERVED_NAME),
+                }
+                continue;
+            }
             // rabbitmq: a vhost that names a type gives it to queues whose arguments do not
             let names_type = found.is_some_and(|found| found.record().default_queue_type.is_some());
             let kind = queue.kind.as_deref().filter(|_| !names_type);
-            if !exists && !is_predeclared(queue.name.as_str()) {
-                self.changes
-                    .push(MetadataChange::DeclareQueue(QueueDeclaration {
-                        vhost,
-                        queue: queue.name.clone(),
-                        server_named: false,
-                        durable: queue.durable,
-                        exclusive: false,
-                        auto_delete: queue.auto_delete,
-                        arguments: queue_arguments(queue, kind)?,
-                        connection: None,
-                        user: None,
-                        node: NodeId::default(),
-                        groups: 1,
-                        group: None,
-                    }));
+            let mut arguments = queue.arguments.clone();
+            let retired = drop_retired_arguments(&mut arguments).join(", ");
+            let declaration = queue_arguments(name, &arguments, kind).map(|arguments| {
+                MetadataChange::DeclareQueue(QueueDeclaration {
+                    vhost,
+                    queue: queue.name.clone(),
+                    server_named: false,
+                    durable: queue.durable,
+                    exclusive: false,
+                    auto_delete: queue.auto_delete,
+                    arguments,
+                    connection: None,
+                    user: None,
+                    node: NodeId::default(),
+                    groups: 1,
+                    group: None,
+                })
+            });
+            if exists {
+                self.keep_existing(object, declaration);
+                continue;
+            }
+            self.changes.push(declaration?);
+            if !retired.is_empty() {
+                let reason = format!("dropped arguments that RabbitMQ 4 has retired: {retired}");
+                self.report.warn(object, reason);
             }
         }
         Ok(())
@@ -352,11 +489,8 @@ impl<'a> Import<'a> {
     fn binding(&mut self, binding: &BindingDefinition) -> Result<()> {
         let vhost = self.vhost_of(binding.vhost.as_ref())?;
         let source = binding.source.as_str();
-        // What was passed over has no bindings, and those of the default exchange are there by themselves.
-        if source.is_empty()
-            || !self.is_made(&vhost, ResourceKind::Exchange, source)
-            || !self.is_made(&vhost, binding.destination_type, &binding.destination)
-        {
+        // Every queue is bound to the default exchange implicitly.
+        if source.is_empty() {
             return Ok(());
         }
         let destination = match binding.destination_type {
@@ -365,6 +499,15 @@ impl<'a> Import<'a> {
                 Destination::Exchange(ExchangeName::new(&binding.destination))
             }
         };
+        if !self.is_made(&vhost, ResourceKind::Exchange, source)
+            || !self.is_made(&vhost, binding.destination_type, &binding.destination)
+        {
+            let object =
+                ImportedObject::binding(&vhost, source, &destination, &binding.routing_key);
+            let reason = "its source or destination has a reserved name and does not exist";
+            self.report.skip(object, reason);
+            return Ok(());
+        }
         let what = format!("the argument table of a binding of exchange '{source}'");
         self.changes.push(MetadataChange::Bind {
             vhost,
@@ -443,9 +586,9 @@ fn policy_form(name: &str, value: &Term) -> PolicyForm {
     }
 }
 
-fn queue_arguments(queue: &QueueDefinition, kind: Option<&str>) -> Result<Table> {
-    let what = format!("the argument table of queue '{}'", queue.name);
-    let mut table = table_of(&queue.arguments, what)?;
+fn queue_arguments(queue: &str, arguments: &Term, kind: Option<&str>) -> Result<Table> {
+    let what = format!("the argument table of queue '{queue}'");
+    let mut table = table_of(arguments, what)?;
     if let Some(kind) = kind
         && !table.contains_key(QUEUE_TYPE)
     {

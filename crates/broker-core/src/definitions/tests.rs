@@ -360,3 +360,138 @@ fn tags_come_as_a_list_or_with_commas() {
     assert_eq!(tags(Term::text("")), "");
     assert_eq!(tags(Term::Null), "");
 }
+
+/// Imports as the broker does, and returns the report.
+fn report_of(metadata: &mut Metadata, json: Json) -> ImportReport {
+    let definitions: Definitions = serde_json::from_value(json).unwrap();
+    let plan = definitions.plan(metadata).unwrap();
+    let mut progress = ImportProgress::new(plan.report);
+    for change in &plan.changes {
+        if let Some(pending) = progress.begin(change, metadata) {
+            let applied = metadata.apply(change);
+            progress.finish(pending, applied, metadata).unwrap();
+        }
+    }
+    progress.into_report()
+}
+
+fn texts(items: &[impl ToString]) -> Vec<String> {
+    items.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn retired_keys_are_dropped_and_a_policy_left_empty_is_skipped() {
+    let mut metadata = Metadata::new(Defaults::default());
+    let mixed = json!({"ha-mode": "exactly", "ha-params": 2, "max-length": 9});
+    let report = report_of(
+        &mut metadata,
+        json!({
+            "vhosts": [{"name": "v"}],
+            "policies": [
+                {"vhost": "v", "name": "mixed", "pattern": "", "definition": mixed},
+                {"vhost": "v", "name": "old", "pattern": "", "definition": {"queue-master-locator": "random"}},
+            ],
+            "parameters": [{"vhost": "v", "component": "operator_policy", "name": "op",
+                "value": {"pattern": "", "definition": mixed}}],
+            "queues": [{"vhost": "v", "name": "q", "arguments": {"x-queue-master-locator": "random"}}],
+        }),
+    );
+    assert_eq!(
+        texts(&report.warnings),
+        [
+            r#"policy "mixed" in vhost "v": dropped keys that RabbitMQ 4 has retired: ha-mode, ha-params"#,
+            r#"operator policy "op" in vhost "v": dropped keys that RabbitMQ 4 has retired: ha-mode, ha-params"#,
+            r#"queue "q" in vhost "v": dropped arguments that RabbitMQ 4 has retired: x-queue-master-locator"#,
+        ]
+    );
+    assert_eq!(
+        texts(&report.skipped),
+        [
+            r#"policy "old" in vhost "v": it has only keys that RabbitMQ 4 has retired: queue-master-locator"#
+        ]
+    );
+    let stored = export(&metadata);
+    assert_eq!(
+        stored["policies"][0]["definition"],
+        json!({"max-length": 9})
+    );
+    assert_eq!(stored["policies"][1], Json::Null);
+    assert_eq!(
+        stored["queues"][0]["arguments"],
+        json!({"x-queue-type": "classic"})
+    );
+}
+
+#[test]
+fn the_report_tells_created_changed_unchanged_and_skipped_apart() {
+    let mut metadata = Metadata::new(Defaults::default());
+    let definitions = |length: u32| {
+        json!({
+            "vhosts": [{"name": "v", "limits": []}],
+            "policies": [{"vhost": "v", "name": "p", "pattern": "", "definition": {"max-length": length}}],
+            "queues": [{"vhost": "v", "name": "q", "arguments": {"x-max-length": length}}],
+            "bindings": [{"vhost": "v", "source": "amq.topic", "destination": "q",
+                "destination_type": "queue", "routing_key": "k"}],
+        })
+    };
+    let first = report_of(&mut metadata, definitions(1));
+    assert_eq!(
+        texts(&first.created),
+        [
+            r#"vhost "v""#,
+            r#"policy "p" in vhost "v""#,
+            r#"queue "q" in vhost "v""#,
+            r#"binding "amq.topic -> queue q, key 'k'" in vhost "v""#,
+        ]
+    );
+    let unchanged = ImportReport {
+        unchanged: 4,
+        ..ImportReport::default()
+    };
+    assert_eq!(report_of(&mut metadata, definitions(1)), unchanged);
+
+    let other = report_of(&mut metadata, definitions(2));
+    assert_eq!(texts(&other.changed), [r#"policy "p" in vhost "v""#]);
+    let skipped = texts(&other.skipped).join("\n");
+    assert!(
+        skipped.starts_with(r#"queue "q" in vhost "v": it exists with other"#),
+        "{skipped}"
+    );
+    assert!(!other.is_incomplete, "RabbitMQ also keeps the queue");
+}
+
+#[test]
+fn what_needs_streams_shovels_or_federation_is_reported() {
+    let mut metadata = Metadata::new(Defaults::default());
+    let report = report_of(
+        &mut metadata,
+        json!({
+            "vhosts": [{"name": "v", "metadata": {"default_queue_type": "stream"}}],
+            "policies": [
+                {"vhost": "v", "name": "f", "pattern": "", "definition": {"federation-upstream": "u"}},
+                {"vhost": "v", "name": "r", "pattern": "", "apply-to": "streams", "definition": {"max-age": "1D"}},
+            ],
+            "parameters": [
+                {"vhost": "v", "component": "shovel", "name": "s", "value": {}},
+                {"vhost": "v", "component": "federation-upstream", "name": "u", "value": {}},
+            ],
+            "queues": [{"vhost": "v", "name": "log", "type": "stream"}, {"vhost": "v", "name": "amq.gen-1"}],
+            "bindings": [{"vhost": "v", "source": "amq.topic", "destination": "log", "destination_type": "queue"}],
+        }),
+    );
+    let names = |notes: &[ImportNote]| -> Vec<String> {
+        notes.iter().map(|note| note.object.name.clone()).collect()
+    };
+    assert_eq!(
+        names(&report.warnings),
+        ["v", "f", "r", "shovel/s", "federation-upstream/u"]
+    );
+    assert_eq!(
+        names(&report.skipped),
+        ["amq.gen-1", "log", "amq.topic -> queue log, key ''"]
+    );
+    let streams = &report.unsupported_queues;
+    let change = record_skipped_streams(&metadata, streams).expect("a new stream");
+    metadata.apply(&change).unwrap();
+    assert_eq!(record_skipped_streams(&metadata, streams), None);
+}

@@ -4,6 +4,7 @@ use management_api::api_path;
 use serde_json::{Map, Value, json};
 
 use crate::commands::delete::is_missing;
+use crate::commands::doctor::warn_if_idle;
 use crate::failure::{DATA, Failure, Result, UNAVAILABLE};
 use crate::shell::Shell;
 
@@ -205,6 +206,7 @@ fn set_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
     let value: Value = serde_json::from_str(value)?;
     let path = api_path(["parameters", component, vhost, name]);
     shell.client()?.put(&path, &json!({"value": value}))?;
+    warn_if_idle(component, vhost, name);
     Ok(())
 }
 

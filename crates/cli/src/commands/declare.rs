@@ -12,6 +12,7 @@ use crate::kinds::exchange_in_path;
 use crate::shell::Shell;
 
 use super::bind::Bind;
+use super::doctor::warn_if_idle;
 
 /// Create or update a queue, exchange, user, policy or other object.
 #[derive(Args, Debug)]
@@ -384,7 +385,14 @@ impl Declare {
                 )
             }
         };
-        put(shell, &what, &path, &body)
+        put(shell, &what, &path, &body)?;
+        if let What::Parameter {
+            component, name, ..
+        } = &self.what
+        {
+            warn_if_idle(component, vhost, name);
+        }
+        Ok(())
     }
 }
 

@@ -5,13 +5,13 @@ use std::fs;
 use std::io::Read;
 
 use clap::Subcommand;
-use management_api::api_path;
+use management_api::{ImportItem, ImportReport, api_path};
 use serde_json::{Value, json};
 
 use crate::failure::{DATA, Failure, Result};
 use crate::output::{Format, cell, count_of};
 use crate::progress;
-use crate::shell::{Shell, print};
+use crate::shell::{Shell, print, print_error, print_line};
 
 /// Export, import and compare definitions.
 #[derive(Debug, Subcommand)]
@@ -90,15 +90,61 @@ pub(crate) fn import(shell: &Shell, file: &str) -> Result<()> {
         &format!("importing {}", counted(&definitions)),
         shell.quiet(),
     );
-    let imported = shell.client()?.post(&path(shell), &definitions);
+    let path = format!("{}?report=true", path(shell));
+    let imported = shell.client()?.post(&path, &definitions);
     sign.finish_and_clear();
-    imported.map_err(|error| {
+    let answer = imported.map_err(|error| {
         Failure::from(error)
             .while_doing(&format!("import {file}"))
             .next(format!("sluicectl definitions diff {file}"))
     })?;
-    shell.say(format!("imported {}", counted(&definitions)));
+    // RabbitMQ and earlier releases send no report.
+    if answer.is_null() {
+        shell.say(format!(
+            "sent {}; the broker did not report what it imported",
+            counted(&definitions)
+        ));
+        return Ok(());
+    }
+    match shell.format() {
+        Format::Json | Format::Yaml => shell.object(&answer)?,
+        _ => print_report(shell, &serde_json::from_value::<ImportReport>(answer)?),
+    }
     Ok(())
+}
+
+/// Skipped objects and warnings are printed even with `--quiet`.
+fn print_report(shell: &Shell, report: &ImportReport) {
+    if !shell.quiet() {
+        for (verb, items) in [("created", &report.created), ("changed", &report.changed)] {
+            for item in items {
+                print_line(&format!("{verb} {}", describe(item)));
+            }
+        }
+    }
+    for (label, items) in [("skipped", &report.skipped), ("warning:", &report.warnings)] {
+        for item in items {
+            print_error(&format!("{label} {}", describe(item)));
+        }
+    }
+    shell.say(format!(
+        "imported: {} created, {} changed, {} unchanged, {} skipped",
+        report.created.len(),
+        report.changed.len(),
+        report.unchanged,
+        report.skipped.len()
+    ));
+}
+
+fn describe(item: &ImportItem) -> String {
+    let mut text = format!("{} \"{}\"", item.kind.replace('_', " "), item.name);
+    if let Some(vhost) = &item.vhost {
+        text.push_str(&format!(" in vhost \"{vhost}\""));
+    }
+    if let Some(reason) = &item.reason {
+        text.push_str(&format!(": {reason}"));
+    }
+    text
 }
 
 fn read(file: &str) -> Result<Value> {

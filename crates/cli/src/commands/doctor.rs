@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
-use crate::shell::{Shell, print};
+use crate::shell::{Shell, print, print_error};
 
 /// Check the broker for problems and list them, most severe first.
 #[derive(Args, Debug)]
@@ -43,6 +43,8 @@ struct Risk {
 const QUEUES_SEEN: usize = 100;
 /// The widest recommended mode of the data directory.
 const DATA_DIR_MODE_MAX: u32 = 0o750;
+/// The global parameter in which the broker lists the streams that imports have skipped.
+const SKIPPED_STREAMS: &str = "skipped_streams";
 /// A resource is short when less than this share of it is left.
 const SHORT: f64 = 0.2;
 
@@ -60,6 +62,8 @@ impl Doctor {
             users: get("/api/users"),
             policies: get("/api/policies"),
             parameters: get("/api/parameters"),
+            skipped_streams: get(&format!("/api/global-parameters/{SKIPPED_STREAMS}"))["value"]
+                .take(),
             whoami: get("/api/whoami"),
         };
         let mut risks = seen.risks();
@@ -106,6 +110,7 @@ struct Seen {
     users: Value,
     policies: Value,
     parameters: Value,
+    skipped_streams: Value,
     whoami: Value,
 }
 
@@ -123,6 +128,12 @@ impl Seen {
         }
         for parameter in items(&self.parameters) {
             of_parameter(parameter, &mut add);
+        }
+        for policy in items(&self.policies) {
+            of_policy(policy, &mut add);
+        }
+        for stream in items(&self.skipped_streams) {
+            of_skipped_stream(stream, &mut add);
         }
         if items(&self.nodes).count() == 1 {
             let what = "there is only one node: if it fails, the service is unavailable";
@@ -294,21 +305,63 @@ fn of_configuration(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
     }
 }
 
-/// Reports shovels and federation upstreams. Their values are not shown: they contain passwords.
-fn of_parameter(parameter: &Value, add: &mut impl FnMut(Grade, String, &str)) {
-    let component = parameter["component"].as_str().unwrap_or_default();
+/// Returns the finding for a shovel or a federation upstream, and `None` for other parameters.
+fn idle_parameter(component: &str, vhost: &str, name: &str) -> Option<String> {
     let (kind, feature) = match component {
         "shovel" => ("shovel", "shovels"),
         "federation-upstream" => ("federation upstream", "federation"),
         "federation-upstream-set" => ("federation upstream set", "federation"),
-        _ => return,
+        _ => return None,
     };
-    let name = parameter["name"].as_str().unwrap_or_default();
-    let vhost = parameter["vhost"].as_str().unwrap_or_default();
-    let what = format!(
+    Some(format!(
         "{kind} '{name}' in vhost '{vhost}' is stored but does not run: this release does not \
          support {feature}"
+    ))
+}
+
+/// Prints a warning if the parameter that was just set is a shovel or a federation upstream.
+pub(crate) fn warn_if_idle(component: &str, vhost: &str, name: &str) {
+    if let Some(finding) = idle_parameter(component, vhost, name) {
+        print_error(&format!("warning: {finding}"));
+    }
+}
+
+fn of_policy(policy: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+    let mut keys = policy["definition"].as_object().into_iter().flatten();
+    let problem = if policy["apply-to"] == "streams" {
+        "applies to nothing: this release does not support streams"
+    } else if keys.any(|(key, _)| key.starts_with("federation-")) {
+        "federates nothing: this release does not support federation"
+    } else {
+        return;
+    };
+    let name = policy["name"].as_str().unwrap_or_default();
+    let vhost = policy["vhost"].as_str().unwrap_or_default();
+    let what = format!("policy '{name}' in vhost '{vhost}' {problem}");
+    add(Grade::Soon, what, "change or delete the policy");
+}
+
+fn of_skipped_stream(stream: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+    let name = stream["name"].as_str().unwrap_or_default();
+    let vhost = stream["vhost"].as_str().unwrap_or_default();
+    let what = format!(
+        "stream '{name}' in vhost '{vhost}' was skipped by an import: this release does not \
+         support streams"
     );
+    let next = format!(
+        "use a quorum queue instead, then: sluicectl clear_global_parameter {SKIPPED_STREAMS}"
+    );
+    add(Grade::Now, what, &next);
+}
+
+/// Reports shovels and federation upstreams. Their values are not shown: they contain passwords.
+fn of_parameter(parameter: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+    let component = parameter["component"].as_str().unwrap_or_default();
+    let name = parameter["name"].as_str().unwrap_or_default();
+    let vhost = parameter["vhost"].as_str().unwrap_or_default();
+    let Some(what) = idle_parameter(component, vhost, name) else {
+        return;
+    };
     let next = format!(
         "move its messages by other means, then: sluicectl delete parameter {component} {} --vhost {}",
         quoted(name),

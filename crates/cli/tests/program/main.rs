@@ -3,6 +3,7 @@
 mod classic;
 mod contexts;
 mod escaping;
+mod import_report;
 mod local_access;
 mod native;
 mod policies;

@@ -3,12 +3,16 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use auth::HashedPassword;
+use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use broker_core::definitions::{Definitions, Exporter};
+use broker_core::definitions::{
+    Definitions, Exporter, ImportNote, ImportPlan, ImportReport, ImportedObject,
+};
 use broker_core::metadata::MetadataChange;
 use broker_core::{Refusal, UserName, VhostName};
+use management_api::ImportItem;
 
 use super::{GET_POST, Paths, resource};
 use crate::access::Administrator;
@@ -100,19 +104,21 @@ async fn export_vhost(
 
 async fn import(
     Administrator(caller): Administrator,
+    query: ListQuery,
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Response> {
     let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
-    let changes = {
+    let plan = {
         let metadata = api.broker().metadata();
-        let changes = definitions.changes(&metadata)?;
-        match caller.broker_user() {
-            Some(user) => with_access_for(user, changes, |vhost| metadata.vhost(vhost).is_ok()),
-            None => changes,
+        let mut plan = definitions.plan(&metadata)?;
+        if let Some(user) = caller.broker_user() {
+            plan.changes =
+                with_access_for(user, plan.changes, |vhost| metadata.vhost(vhost).is_ok());
         }
+        plan
     };
-    apply(&api, changes).await
+    apply(&api, plan, query.is_true("report")).await
 }
 
 /// Adds that the user may use the vhosts which the changes create; what the definitions say of its
@@ -144,14 +150,15 @@ fn with_access_for(
 async fn import_vhost(
     _: Administrator,
     Path(vhost): Path<String>,
+    query: ListQuery,
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
     let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
-    let changes = definitions.changes_in(&api.broker().metadata(), &vhost)?;
-    apply(&api, changes).await
+    let plan = definitions.plan_in(&api.broker().metadata(), &vhost)?;
+    apply(&api, plan, query.is_true("report")).await
 }
 
 /// JSON, or the first part of a form that holds a file.
@@ -201,9 +208,16 @@ fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
 /// Names the queues that an import passed over, as `vhost/queue`, separated by commas.
 const SKIPPED_HEADER: HeaderName = HeaderName::from_static("x-skipped-queues");
 
-async fn apply(api: &Api, changes: Vec<MetadataChange>) -> Result<Response> {
-    let skipped = api.broker().import(changes).await.map_err(refused)?;
-    let mut response = StatusCode::NO_CONTENT.into_response();
+/// Responds with the report if it was requested, or if the import is incomplete.
+// rabbitmq: 204 without a body, which clients of a complete import expect
+async fn apply(api: &Api, plan: ImportPlan, wants_report: bool) -> Result<Response> {
+    let imported = api.broker().import_plan(plan).await;
+    let mut report = imported.map_err(|error| refused(error.refusal))?;
+    let skipped = std::mem::take(&mut report.unsupported_queues);
+    let mut response = match wants_report || report.is_incomplete {
+        true => Json(render(report)).into_response(),
+        false => StatusCode::NO_CONTENT.into_response(),
+    };
     if !skipped.is_empty() {
         let names = skipped.iter().map(|(vhost, queue)| {
             format!(
@@ -219,6 +233,26 @@ async fn apply(api: &Api, changes: Vec<MetadataChange>) -> Result<Response> {
         response.headers_mut().insert(SKIPPED_HEADER, names);
     }
     Ok(response)
+}
+
+fn render(report: ImportReport) -> management_api::ImportReport {
+    let item = |object: ImportedObject| ImportItem {
+        kind: object.kind.to_owned(),
+        vhost: object.vhost.map(|vhost| vhost.to_string()),
+        name: object.name,
+        reason: None,
+    };
+    let noted = |note: ImportNote| ImportItem {
+        reason: Some(note.reason),
+        ..item(note.object)
+    };
+    management_api::ImportReport {
+        created: report.created.into_iter().map(item).collect(),
+        changed: report.changed.into_iter().map(item).collect(),
+        unchanged: report.unchanged,
+        skipped: report.skipped.into_iter().map(noted).collect(),
+        warnings: report.warnings.into_iter().map(noted).collect(),
+    }
 }
 
 /// What a body names and is not there is a fault of the body: the path was found.

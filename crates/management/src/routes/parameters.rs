@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::VhostName;
+use broker_core::definitions::idle_parameter_warning;
 use broker_core::metadata::{MetadataChange, Outcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::term::Term;
@@ -206,14 +207,17 @@ async fn put(
             ))
         }
         _ => {
-            let (component, name) = (component.into(), name.into());
             let change = MetadataChange::SetParameter {
-                component,
-                vhost,
-                name,
+                component: component.as_str().into(),
+                vhost: vhost.clone(),
+                name: name.as_str().into(),
                 value,
             };
-            Ok(put_answer(&api.apply(change).await?))
+            let outcome = api.apply(change).await?;
+            if let Some(warning) = idle_parameter_warning(&component) {
+                tracing::warn!(%vhost, "{component} {name:?}: {warning}");
+            }
+            Ok(put_answer(&outcome))
         }
     }
 }

@@ -83,10 +83,59 @@ async fn queues_of_a_type_that_is_not_there_are_passed_over_and_named() {
     let imported = admin
         .post("/api/definitions", body)
         .await
-        .expect_status(204);
+        .expect_status(200);
     assert_eq!(imported.header("x-skipped-queues"), Some("%2f/s"));
+    let report = imported.json();
+    assert_eq!(
+        report["created"],
+        json!([{"kind": "queue", "vhost": "/", "name": "q"}])
+    );
+    let reason = "queues of type stream are not supported";
+    assert_eq!(
+        report["skipped"][0],
+        json!({"kind": "queue", "vhost": "/", "name": "s", "reason": reason})
+    );
+    assert_eq!(report["skipped"][1]["kind"], "binding");
     admin.get("/api/queues/%2F/q").await.expect_status(200);
     admin.get("/api/queues/%2F/s").await.expect_status(404);
+}
+
+#[tokio::test]
+async fn a_complete_import_has_a_report_only_on_request() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let body = json!({"queues": [{"name": "q"}], "users": [{"name": "u"}]});
+    let first = admin
+        .post("/api/definitions/%2F?report=true", body.clone())
+        .await;
+    let report = first.expect_status(200).json();
+    assert_eq!(report["created"][0]["name"], "q");
+    assert_eq!(report["skipped"][0]["name"], "u");
+    admin
+        .post("/api/definitions/%2F", body)
+        .await
+        .expect_status(204);
+}
+
+#[tokio::test]
+async fn mirroring_keys_are_dropped_by_an_import_and_refused_in_a_single_policy() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let policy =
+        json!({"name": "p", "pattern": "", "definition": {"ha-mode": "all", "max-length": 3}});
+    let imported = admin
+        .post("/api/definitions/%2F", json!({"policies": [policy]}))
+        .await;
+    assert_eq!(
+        imported.expect_status(200).json()["warnings"][0]["name"],
+        "p"
+    );
+    let stored = admin.get("/api/policies/%2F/p").await.json();
+    assert_eq!(stored["definition"], json!({"max-length": 3}));
+    admin
+        .put("/api/policies/%2F/p", policy)
+        .await
+        .expect_status(400);
 }
 
 /// Users as RabbitMQ exports them: password `test12`, salt 908dc60a, each algorithm. Made by Python's

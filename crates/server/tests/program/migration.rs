@@ -98,6 +98,56 @@ fn check_config_refuses_the_definitions_that_the_start_refuses() {
 }
 
 #[test]
+fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
+    let policy = |definition: Value| json!({"name": "p", "vhost": "/", "pattern": "", "definition": definition});
+    for (section, element, expected) in [
+        (
+            "policies",
+            policy(json!({"ha-mode": "all", "expires": 60_000})),
+            "policy \"p\" in vhost \"/\": dropped keys",
+        ),
+        (
+            "policies",
+            policy(json!({"ha-mode": "all"})),
+            "skipped policy \"p\"",
+        ),
+        (
+            "queues",
+            json!({"name": "log", "vhost": "/", "type": "stream"}),
+            "skipped queue \"log\"",
+        ),
+        (
+            "parameters",
+            json!({"component": "shovel", "name": "s", "vhost": "/", "value": {}}),
+            "\"shovel/s\" in vhost \"/\": it is stored but does not run",
+        ),
+    ] {
+        let folder = folder();
+        write_definitions(folder.path(), section, json!([element]));
+        let (code, text) = check(configured(folder.path(), LOAD));
+        assert_eq!(code, Some(0), "{text}");
+        assert!(text.contains(expected), "{text}");
+        let mut program = Program::start(configured(folder.path(), LOAD));
+        let line = program.line_with(expected);
+        assert!(line.contains("WARN"), "{line}");
+        program.ready();
+    }
+}
+
+#[test]
+fn a_shovel_is_logged_as_idle_when_it_is_set_and_at_each_start() {
+    const IDLE: &str = "shovel \"s\": it is stored but does not run";
+    let folder = folder();
+    let mut program = Program::start(configured(folder.path(), ""));
+    let api = program.listens("management");
+    let path = "/api/parameters/shovel/%2F/s";
+    assert_eq!(http(api, "PUT", path, r#"{"value": {}}"#).0, 201);
+    program.line_with(IDLE);
+    drop(program);
+    Program::start(configured(folder.path(), "")).line_with(IDLE);
+}
+
+#[test]
 fn check_config_only_warns_about_objects_that_the_data_directory_may_have() {
     let folder = folder();
     Program::start(configured(folder.path(), "")).ready();

@@ -1,0 +1,192 @@
+//! Follows an import change by change: decides what is skipped, and builds the report.
+//!
+//! The caller applies the changes, to a broker or to metadata in memory. It calls
+//! [`ImportProgress::begin`] before each one and [`ImportProgress::finish`] after it.
+
+use std::collections::BTreeSet;
+
+use super::report::{ImportError, ImportReport, ImportedObject};
+use super::unsupported::{idle_parameter_warning, idle_policy_warning};
+use crate::metadata::{
+    Destination, Limits, Metadata, MetadataChange, Outcome, PermissionRecord,
+    TopicPermissionRecord, UserRecord, VhostRecord,
+};
+use crate::names::{QueueName, VhostName};
+use crate::policy::Policy;
+use crate::refusal::Refusal;
+use crate::term::Term;
+
+/// The state of an import in progress.
+#[derive(Debug)]
+pub struct ImportProgress {
+    report: ImportReport,
+    skipped_queues: BTreeSet<(VhostName, QueueName)>,
+}
+
+/// A change that is being applied, with the value that its object had before.
+pub struct PendingChange<'a> {
+    change: &'a MetadataChange,
+    before: Option<Stored>,
+}
+
+impl ImportProgress {
+    /// Continues the report of an [`ImportPlan`](super::ImportPlan).
+    pub fn new(report: ImportReport) -> Self {
+        Self {
+            report,
+            skipped_queues: BTreeSet::new(),
+        }
+    }
+
+    /// Returns `None` if the change must not be applied, because it binds a skipped queue.
+    pub fn begin<'a>(
+        &mut self,
+        change: &'a MetadataChange,
+        metadata: &Metadata,
+    ) -> Option<PendingChange<'a>> {
+        if let MetadataChange::Bind {
+            vhost,
+            destination: Destination::Queue(queue),
+            ..
+        } = change
+            && self
+                .skipped_queues
+                .contains(&(vhost.clone(), queue.clone()))
+            && let Some(object) = ImportedObject::of(change)
+        {
+            self.report
+                .skip_unsupported(object, "its queue was skipped");
+            return None;
+        }
+        let before = Stored::find(change, metadata);
+        Some(PendingChange { change, before })
+    }
+
+    /// Records the result of applying a change. `metadata` is the state after it.
+    ///
+    /// # Errors
+    /// The change was refused, other than for a queue type or feature that is not supported.
+    pub fn finish(
+        &mut self,
+        pending: PendingChange<'_>,
+        applied: Result<Outcome, Refusal>,
+        metadata: &Metadata,
+    ) -> Result<(), Box<ImportError>> {
+        let PendingChange { change, before } = pending;
+        let outcome = match applied {
+            Ok(outcome) => outcome,
+            Err(refusal) => return self.skip_or_fail(change, refusal),
+        };
+        let Some(object) = ImportedObject::of(change) else {
+            return Ok(());
+        };
+        let warning = match change {
+            MetadataChange::SetParameter { component, .. } => idle_parameter_warning(component),
+            MetadataChange::SetPolicy { policy, .. } => idle_policy_warning(policy),
+            _ => None,
+        };
+        if let Some(warning) = warning {
+            self.report.warn(object.clone(), warning);
+        }
+        let is_limits = matches!(
+            change,
+            MetadataChange::SetUserLimits { .. } | MetadataChange::SetVhostLimits { .. }
+        );
+        match (before, Stored::find(change, metadata)) {
+            // Exports have an empty set of limits for every user and virtual host.
+            (None, None) if is_limits => {}
+            (None, None) if outcome.created() => self.report.created.push(object),
+            (None, Some(_)) => self.report.created.push(object),
+            (before, after) if before != after => self.report.changed.push(object),
+            _ => self.report.unchanged += 1,
+        }
+        Ok(())
+    }
+
+    fn skip_or_fail(
+        &mut self,
+        change: &MetadataChange,
+        refusal: Refusal,
+    ) -> Result<(), Box<ImportError>> {
+        let reason = match &refusal {
+            Refusal::QueueTypeNotImplemented { queue_type, .. } => {
+                Some(format!("queues of type {queue_type} are not supported"))
+            }
+            Refusal::DeprecatedFeature { feature } => {
+                Some(format!("it uses the retired feature {feature}"))
+            }
+            _ => None,
+        };
+        match (change, ImportedObject::of(change), reason) {
+            (MetadataChange::DeclareQueue(wanted), Some(object), Some(reason)) => {
+                let queue = (wanted.vhost.clone(), wanted.queue.clone());
+                self.skipped_queues.insert(queue.clone());
+                self.report.unsupported_queues.push(queue);
+                self.report.skip_unsupported(object, reason);
+                Ok(())
+            }
+            (_, object, _) => Err(Box::new(ImportError { object, refusal })),
+        }
+    }
+
+    /// Returns the report of the changes so far.
+    pub fn into_report(self) -> ImportReport {
+        self.report
+    }
+}
+
+/// The value of an object that an import can replace. Queues, exchanges and bindings have none.
+#[derive(PartialEq)]
+enum Stored {
+    User(UserRecord),
+    Vhost(VhostRecord),
+    Limits(Limits),
+    Permission(Box<PermissionRecord>),
+    TopicPermission(Box<TopicPermissionRecord>),
+    Policy(Box<Policy>),
+    Parameter(Term),
+}
+
+impl Stored {
+    fn find(change: &MetadataChange, metadata: &Metadata) -> Option<Self> {
+        use MetadataChange as C;
+        let limits = |limits: &Limits| (!limits.is_empty()).then(|| Self::Limits(limits.clone()));
+        Some(match change {
+            C::PutUser { user, .. } => Self::User(metadata.user(user)?.clone()),
+            C::SetUserLimits { user, .. } => limits(metadata.user_limits(user)?)?,
+            C::PutVhost { vhost, .. } => Self::Vhost(metadata.vhost(vhost).ok()?.record().clone()),
+            C::SetVhostLimits { vhost, .. } => limits(metadata.vhost(vhost).ok()?.limits())?,
+            C::SetPermission { user, vhost, .. } => {
+                Self::Permission(Box::new(metadata.permission(user, vhost)?.clone()))
+            }
+            C::SetTopicPermission {
+                user,
+                vhost,
+                exchange,
+                ..
+            } => {
+                let record = metadata.topic_permission(user, vhost, exchange.as_str())?;
+                Self::TopicPermission(Box::new(record.clone()))
+            }
+            C::SetPolicy {
+                vhost,
+                scope,
+                policy,
+            } => {
+                let policies = metadata.vhost(vhost).ok()?.policies(*scope);
+                Self::Policy(Box::new(policies.find(&policy.name)?.clone()))
+            }
+            C::SetParameter {
+                component,
+                vhost,
+                name,
+                ..
+            } => Self::Parameter(metadata.parameter(component, vhost, name)?.value.clone()),
+            C::SetGlobalParameter { name, .. } => {
+                let mut all = metadata.global_parameters();
+                Self::Parameter(all.find(|(stored, _)| *stored == &**name)?.1.clone())
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! What `definitions import` and `doctor` say about objects that are skipped or do not run.
+
+use serde_json::{Value, json};
+
+use crate::stage::Stage;
+
+fn stage() -> Stage {
+    let stage = Stage::set();
+    let definitions = json!({
+        "policies": [
+            {"vhost": "/", "name": "copies", "pattern": "", "definition": {"ha-mode": "all"}},
+            {"vhost": "/", "name": "link", "pattern": "", "definition": {"federation-upstream": "u"}},
+        ],
+        "parameters": [{"vhost": "/", "component": "shovel", "name": "move", "value": {}}],
+        "queues": [
+            {"vhost": "/", "name": "jobs", "arguments": {"x-queue-master-locator": "random"}},
+            {"vhost": "/", "name": "audit", "arguments": {"x-queue-type": "stream"}},
+        ],
+    });
+    std::fs::write(stage.folder().join("d.json"), definitions.to_string()).expect("written");
+    stage
+}
+
+#[test]
+fn an_import_names_what_it_created_and_skipped() {
+    let stage = stage();
+    let ran = stage.run("definitions import d.json");
+    for expected in [
+        "skipped policy \"copies\"",
+        "skipped queue \"audit\"",
+        "warning: queue \"jobs\"",
+        "warning: parameter \"shovel/move\" in vhost \"/\": it is stored but does not run",
+        "imported: 3 created, 0 changed, 0 unchanged, 2 skipped",
+    ] {
+        assert!(ran.err.contains(expected), "{expected}: {ran:?}");
+    }
+    insta::assert_snapshot!(ran.ok(), @r#"
+    created policy "link" in vhost "/"
+    created parameter "shovel/move" in vhost "/"
+    created queue "jobs" in vhost "/"
+    "#);
+
+    let quiet = stage.run("import_definitions -q d.json");
+    assert!(quiet.err.contains("skipped queue \"audit\""), "{quiet:?}");
+    assert_eq!(quiet.ok(), "");
+    let report = stage.run("definitions import d.json -o json").ok();
+    let report: Value = serde_json::from_str(&report).expect("JSON");
+    assert_eq!(report["unchanged"], 3);
+}
+
+#[test]
+fn doctor_names_imported_shovels_federation_and_streams() {
+    let stage = stage();
+    stage.run("definitions import d.json").ok();
+    let shown = stage.run("doctor").ok();
+    for expected in ["shovel 'move'", "policy 'link'", "stream 'audit'"] {
+        assert!(shown.contains(expected), "{expected}: {shown}");
+    }
+    stage.run("clear_global_parameter skipped_streams").ok();
+    assert!(!stage.run("doctor").ok().contains("stream 'audit'"));
+}
+
+#[test]
+fn setting_a_shovel_warns_that_it_does_not_run() {
+    let stage = Stage::set();
+    for line in ["set_parameter shovel s {}", "declare parameter shovel s {}"] {
+        let ran = stage.run(line);
+        assert!(ran.err.contains("is stored but does not run"), "{ran:?}");
+        ran.ok();
+    }
+}
