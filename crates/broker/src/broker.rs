@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
+use broker_core::UserName;
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, Metadata, MetadataChange, Outcome, QueueGone};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
@@ -206,6 +207,18 @@ impl Broker {
     /// The rules refuse the change, or the node has failed.
     pub async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
         self.node.apply(change).await
+    }
+
+    /// As [`Broker::apply`], for a change that `author` asked for. A new exchange records its author.
+    ///
+    /// # Errors
+    /// The rules refuse the change, or the node has failed.
+    pub async fn apply_as(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<Outcome, Refusal> {
+        self.node.apply_as(change, author).await
     }
 
     /// The metadata, behind a short read lock: never to be held across an await.

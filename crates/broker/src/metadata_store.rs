@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
-use broker_core::{Refusal, pattern, storable};
+use broker_core::{Refusal, UserName, pattern, storable};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
@@ -144,6 +144,15 @@ impl MetadataStore {
 
     /// Proposes a change; the answer comes when it is durable and applied.
     pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<Answered> {
+        self.propose_as(change, None)
+    }
+
+    /// Proposes a change that `author` asked for.
+    pub(crate) fn propose_as(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> oneshot::Receiver<Answered> {
         let (answer, receiver) = oneshot::channel();
         if let Err(refusal) = storable::check_change(change) {
             // The receiver is still alive, so this cannot fail.
@@ -153,7 +162,7 @@ impl MetadataStore {
         let Some(staging) = self.staging.get() else {
             return receiver;
         };
-        match serde_json::to_vec(change) {
+        match json::write_change(change, author) {
             Ok(bytes) if let Some(asking) = &self.asking => {
                 if let Some(node) = self.node.upgrade() {
                     asking.ask(&node, staging, (change, bytes), answer);
@@ -194,7 +203,8 @@ impl MetadataStore {
 
             match json::read_change(bytes) {
                 Ok(change) => {
-                    let outcome = self.apply_change(index, &change);
+                    let author = json::read_author(bytes, &change);
+                    let outcome = self.apply_change(index, &change, author.as_ref());
                     each(&change, outcome, asked);
                 }
                 Err(error) => {
@@ -215,9 +225,14 @@ impl MetadataStore {
         }
     }
 
-    fn apply_change(&self, index: u64, change: &MetadataChange) -> Result<Outcome, Refusal> {
+    fn apply_change(
+        &self,
+        index: u64,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<Outcome, Refusal> {
         let mut state = self.state.write();
-        let outcome = state.metadata.apply(change);
+        let outcome = state.metadata.apply_as(change, author);
         state.applied = state.applied.max(index);
         self.version
             .store(state.metadata.version(), Ordering::Release);

@@ -11,7 +11,7 @@ use broker_core::metadata::{
 use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
 use broker_core::refusal::Tenant;
 use broker_core::settings::QueueKind;
-use broker_core::{ExchangeName, Refusal, VhostName};
+use broker_core::{ExchangeName, Refusal, UserName, VhostName};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
@@ -173,11 +173,20 @@ impl Node {
 
     /// The one door for change. When it is answered, no node of a majority serves without it.
     pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
+        self.apply_as(change, None).await
+    }
+
+    /// As [`Node::apply`], for a change that `author` asked for.
+    pub(crate) async fn apply_as(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<Outcome, Refusal> {
         self.metadata.check_patterns(change).await?;
         let placed = self.placed(change);
         let Ok((index, outcome)) = self
             .metadata
-            .propose(placed.as_ref().unwrap_or(change))
+            .propose_as(placed.as_ref().unwrap_or(change), author)
             .await
         else {
             return Err(self.failure.refusal());

@@ -231,7 +231,7 @@ pub struct Exchange {
     pub internal: bool,
     /// Arguments as declared.
     pub arguments: Value,
-    /// Present for compatibility; the broker does not record who declared the exchange.
+    /// The user who declared it; `rmq-internal` if the broker did, or if no user is recorded.
     pub user_who_performed_action: String,
     /// The policy that applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]

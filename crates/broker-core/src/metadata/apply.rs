@@ -6,6 +6,7 @@ use super::{
     Defaults, Metadata, MetadataChange, Outcome, PlainSettings, UserRecord, binding, exchange,
     limits,
 };
+use crate::names::UserName;
 use crate::refusal::Result;
 
 impl Metadata {
@@ -14,8 +15,20 @@ impl Metadata {
     /// # Errors
     /// Any refusal of the rules; nothing has changed then.
     pub fn apply(&mut self, change: &MetadataChange) -> Result<Outcome> {
+        self.apply_as(change, None)
+    }
+
+    /// Carries out a change that `author` asked for. A new exchange records its author.
+    ///
+    /// # Errors
+    /// Those of [`Metadata::apply`].
+    pub fn apply_as(
+        &mut self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<Outcome> {
         let mut events = Vec::new();
-        self.carry_out(change, &mut events)?;
+        self.carry_out(change, author, &mut events)?;
         if !events.is_empty() {
             self.version += 1;
         }
@@ -161,6 +174,7 @@ impl Metadata {
     fn carry_out(
         &mut self,
         change: &MetadataChange,
+        author: Option<&UserName>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         use MetadataChange as C;
@@ -278,7 +292,7 @@ impl Metadata {
                     internal: *internal,
                     arguments,
                 };
-                self.declare_exchange(vhost, &wanted, events)
+                self.declare_exchange(vhost, &wanted, author, events)
             }
             C::DeleteExchange {
                 vhost,

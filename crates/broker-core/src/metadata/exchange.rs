@@ -13,7 +13,7 @@ use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room};
 use crate::arguments::{compare_flag, compare_text, compare_value};
 use crate::exchange::{ALTERNATE_EXCHANGE, ArgumentProblem, ExchangeKind, check_arguments};
-use crate::names::{ExchangeName, VhostName};
+use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::Policy;
 use crate::refusal::{Refusal, Resource, ResourceKind, Result};
 
@@ -112,6 +112,7 @@ impl Metadata {
         &mut self,
         vhost: &VhostName,
         wanted: &Wanted<'_>,
+        author: Option<&UserName>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let kind = match self.check_declare_exchange(vhost, wanted)? {
@@ -136,6 +137,7 @@ impl Metadata {
             arguments: wanted.arguments.clone(),
             policy: None,
             delay_store,
+            declared_by: author.cloned(),
             alternate: None,
         };
         let record = Arc::new(with_policy(record, into));

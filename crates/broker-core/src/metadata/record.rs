@@ -120,6 +120,10 @@ pub struct ExchangeRecord {
     /// What the messages of a delayed exchange wait in; a number of its own among the queues'.
     #[serde(default)]
     pub delay_store: Option<QueueId>,
+    /// The user who declared it; `None` if the broker did, or if that was not recorded. For display
+    /// only: nodes of release 0.1.0 drop it, so no rule may depend on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared_by: Option<UserName>,
     /// Where unrouted messages go: the argument, else the policy.
     #[serde(skip)]
     pub alternate: Option<ExchangeName>,

@@ -111,6 +111,7 @@ impl Metadata {
                 arguments: Table::new(),
                 policy: None,
                 delay_store: None,
+                declared_by: None,
                 alternate: None,
             };
             let record = super::exchange::with_policy(record, added);

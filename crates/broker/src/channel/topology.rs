@@ -154,7 +154,8 @@ impl Channel {
     }
 
     async fn change(&self, change: MetadataChange) -> Result<Outcome, Refusal> {
-        self.node.apply(&change).await
+        let author = &self.holder.session.options.user;
+        self.node.apply_as(&change, Some(author)).await
     }
 
     /// `exchange.declare`.

@@ -1,12 +1,48 @@
-//! Reads the JSON of logged metadata changes and of metadata checkpoints.
+//! The JSON of logged metadata changes and of metadata checkpoints.
 
+use broker_core::UserName;
 use broker_core::metadata::MetadataChange;
 use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Serialize};
 
 /// The deepest JSON that a checkpoint may be. It bounds the stack that reading one takes.
 ///
 /// A change has at most 127 levels, and a checkpoint adds fewer than ten around its values.
 const CHECKPOINT_DEPTH_MAX: usize = 160;
+
+/// Whether the author of such a change is kept in the metadata, and so has to be logged.
+fn records_author(change: &MetadataChange) -> bool {
+    matches!(change, MetadataChange::DeclareExchange { .. })
+}
+
+/// Writes a change for the log. Its author is one more field, which release 0.1.0 ignores.
+pub(super) fn write_change(
+    change: &MetadataChange,
+    author: Option<&UserName>,
+) -> serde_json::Result<Vec<u8>> {
+    #[derive(Serialize)]
+    struct Authored<'a> {
+        #[serde(flatten)]
+        change: &'a MetadataChange,
+        author: &'a UserName,
+    }
+    match author.filter(|_| records_author(change)) {
+        Some(author) => serde_json::to_vec(&Authored { change, author }),
+        None => serde_json::to_vec(change),
+    }
+}
+
+/// Returns the author that was logged with `change`, which was read from `json`.
+pub(super) fn read_author(json: &[u8], change: &MetadataChange) -> Option<UserName> {
+    #[derive(Deserialize)]
+    struct Authored {
+        author: Option<UserName>,
+    }
+    if !records_author(change) {
+        return None;
+    }
+    serde_json::from_slice::<Authored>(json).ok()?.author
+}
 
 /// Reads a logged change, within the parser's default limit of 127 levels.
 ///
@@ -58,6 +94,24 @@ mod tests {
 
     fn arrays(levels: usize) -> String {
         "[".repeat(levels) + "]".repeat(levels).as_str()
+    }
+
+    #[test]
+    fn an_author_is_logged_without_altering_the_change() {
+        let change = MetadataChange::DeclareExchange {
+            vhost: "/".into(),
+            exchange: "x".into(),
+            exchange_type: "direct".into(),
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: [("author", "somebody else")].into_iter().collect(),
+        };
+        for author in [None, Some(UserName::new("ann"))] {
+            let json = write_change(&change, author.as_ref()).unwrap();
+            assert_eq!(read_change(&json).unwrap(), change);
+            assert_eq!(read_author(&json, &change), author);
+        }
     }
 
     #[test]

@@ -122,17 +122,16 @@ async fn put(
         arguments: &arguments,
     };
     caller.permit(&api.broker().metadata(), &vhost, &operation)?;
-    let outcome = api
-        .apply(MetadataChange::DeclareExchange {
-            vhost,
-            exchange: name,
-            exchange_type: body.text("type")?.unwrap_or("direct").into(),
-            durable: body.flag("durable")?,
-            auto_delete: body.flag("auto_delete")?,
-            internal: body.flag("internal")?,
-            arguments,
-        })
-        .await?;
+    let change = MetadataChange::DeclareExchange {
+        vhost,
+        exchange: name,
+        exchange_type: body.text("type")?.unwrap_or("direct").into(),
+        durable: body.flag("durable")?,
+        auto_delete: body.flag("auto_delete")?,
+        internal: body.flag("internal")?,
+        arguments,
+    };
+    let outcome = api.broker().apply_as(&change, caller.broker_user()).await?;
     Ok(put_answer(&outcome))
 }
 

@@ -8,7 +8,7 @@ use broker::observe::{GroupView, QueueView, TrafficCounts, persistent};
 use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;
-use broker_core::{QueueName, VhostName};
+use broker_core::{QueueName, UserName, VhostName};
 use management_api::{
     Binding, Exchange, Queue, QueueCountsOnly, QueueFigures, Rate, Vhost, VhostMetadata,
 };
@@ -20,6 +20,10 @@ use crate::paths;
 use crate::state::Api;
 use crate::statistics::{MESSAGES, READY, RECEIVED, SENT, UNACKED};
 use crate::time::{iso8601, now_ms};
+
+/// The author of exchanges that no user declared.
+// rabbitmq: ?INTERNAL_USER
+const INTERNAL_USER: &str = "rmq-internal";
 
 /// How much of a queue is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -256,6 +260,7 @@ pub(crate) fn exchange(api: &Api, record: &ExchangeRecord, histories: Histories)
         let series = statistics.exchange(&record.vhost, &record.name);
         stats::exchange_stats(counts, series, histories.messages)
     });
+    let author = record.declared_by.as_ref();
     Exchange {
         name: record.name.to_string(),
         vhost: record.vhost.to_string(),
@@ -264,8 +269,7 @@ pub(crate) fn exchange(api: &Api, record: &ExchangeRecord, histories: Histories)
         auto_delete: record.auto_delete,
         internal: record.internal,
         arguments: table(&record.arguments),
-        // The broker does not keep who made it; tools only show the name.
-        user_who_performed_action: String::new(),
+        user_who_performed_action: author.map_or(INTERNAL_USER, UserName::as_str).to_owned(),
         policy: record.policy.as_deref().map(str::to_owned),
         message_stats,
         incoming: None,
