@@ -1,8 +1,10 @@
 //! What any node tells of all of them: their machines, and the connections of their clients.
 
 use integration_tests::http::Http;
-use integration_tests::{Connection, ConsumerSpec, Publication, QueueSpec, expect_soon};
-use serde_json::Value;
+use integration_tests::{
+    Connection, ConsumerSpec, ExchangeSpec, Method, Properties, Publication, QueueSpec, expect_soon,
+};
+use serde_json::{Value, json};
 
 use crate::trio::{NODES, Trio};
 
@@ -157,4 +159,73 @@ fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
     let name = name.replace(' ', "%20").replace('>', "%3E");
     let page = http.ok("GET", &format!("/api/channels/{name}"), None);
     assert_eq!(known(&page["consumer_details"][0]), wanted[0]);
+}
+
+/// Waits until every node reports these values for these fields of an object.
+fn expect_on_every_node(trio: &Trio, path: &str, wanted: &Value) {
+    let fields = wanted
+        .as_object()
+        .expect("The fields are given as an object.");
+    for node in 1..=NODES {
+        expect_soon(&format!("{path} on node {node}"), wanted, || {
+            let shown = trio.http(node).ok("GET", path, None);
+            let picked = fields.keys().map(|key| (key.clone(), shown[key].clone()));
+            Value::Object(picked.collect())
+        });
+    }
+}
+
+#[test]
+fn every_node_counts_delayed_messages_and_names_the_author_of_their_exchange() {
+    let mut trio = Trio::start();
+    let wanted = json!({"messages_delayed": NODES, "user_who_performed_action": "guest"});
+    let exchanges = [
+        (
+            "durable",
+            ExchangeSpec::durable("durable", "x-delayed-message"),
+        ),
+        (
+            "transient",
+            ExchangeSpec::transient("transient", "x-delayed-message"),
+        ),
+    ];
+    for (name, spec) in exchanges {
+        let spec = spec.argument("x-delayed-type", "direct");
+        for node in 1..=NODES {
+            let channel = trio.channel(node);
+            channel.declare_exchange(&spec);
+            let delayed = Properties::persistent().header("x-delay", 600_000);
+            assert!(channel.publish_confirmed(&Publication::new(name, "k", "!").with(delayed)));
+        }
+        expect_on_every_node(&trio, &format!("/api/exchanges/%2F/{name}"), &wanted);
+    }
+    trio.stop_and_start(2);
+    expect_on_every_node(&trio, "/api/exchanges/%2F/durable", &wanted);
+}
+
+#[test]
+fn every_node_counts_messages_in_memory_and_what_a_transaction_holds() {
+    let trio = Trio::start();
+    let channel = trio.channel(1);
+    channel.declare(&QueueSpec::durable("q"));
+    channel.put_all("q", ["one", "two", "six"]);
+    let delivery = channel.get_soon("q");
+    let in_memory = json!({
+        "messages_ram": 3, "messages_ready_ram": 2,
+        "messages_unacknowledged_ram": 1, "message_bytes_ram": 9,
+    });
+    expect_on_every_node(&trio, "/api/queues/%2F/q", &in_memory);
+    channel.call(&Method::new("tx.select", vec![]));
+    channel.ack(&delivery);
+    for text in ["a", "b"] {
+        channel.publish(&Publication::to_queue("q", text));
+    }
+    for node in 1..=NODES {
+        expect_soon("uncommitted publishes and acks", &json!([[2, 1]]), || {
+            let rows = list(&trio.http(node), "/api/channels");
+            let open = rows.iter().filter(|row| row["transactional"] == true);
+            open.map(|row| json!([row["messages_uncommitted"], row["acks_uncommitted"]]))
+                .collect::<Value>()
+        });
+    }
 }

@@ -214,6 +214,11 @@ impl Groups {
         self.with(group, |group| group.staging.group().status())
     }
 
+    /// Index of the last entry of the group that this node knows to be committed.
+    pub(crate) fn commit_index(&self, group: u32) -> Option<u64> {
+        self.with(group, |group| group.staging.group().commit_index())
+    }
+
     fn with<T>(&self, group: u32, then: impl FnOnce(&Group) -> T) -> Option<T> {
         if let Some(group) = self.groups.get()?.get(group as usize) {
             return Some(then(group));

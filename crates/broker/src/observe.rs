@@ -19,6 +19,7 @@ mod messages;
 pub(crate) mod partners;
 mod queue;
 mod readiness;
+mod resident;
 mod route;
 mod sizes;
 pub(crate) mod traffic;
@@ -54,6 +55,7 @@ pub use messages::{MessageState, QueuedMessage, Which};
 pub use partners::SentView;
 pub use queue::{QueueEnds, QueueView, UnackedAge, persistent};
 pub use readiness::NotReady;
+pub use resident::ResidentCounts;
 pub use route::Reached;
 pub use sizes::{SIZE_CLASSES, SizeCounts};
 pub use traffic::{ChurnCounts, Octets, QueueTraffic, TrafficCounts};
@@ -81,15 +83,15 @@ impl Broker {
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().queue(queue)?;
         let elsewhere = self.node().figures_elsewhere(&queue);
-        Some(elsewhere.map_or_else(|| queue.counts(), |(counts, _)| counts))
+        Some(elsewhere.map_or_else(|| queue.counts(), |(counts, ..)| counts))
     }
 
     /// A queue at this moment; `None` when it is gone.
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
-        if let Some((counts, traffic)) = self.node().figures_elsewhere(&queue) {
-            (view.counts, view.traffic) = (counts, traffic);
+        if let Some(figures) = self.node().figures_elsewhere(&queue) {
+            (view.counts, view.traffic, view.resident) = figures;
         }
         Some(view)
     }
@@ -272,10 +274,10 @@ impl Broker {
         }
     }
 
-    /// Messages that a delayed exchange holds back; `None` for other exchanges.
+    /// Messages that a delayed exchange holds back; `None` for other exchanges. A transient exchange
+    /// holds messages on each node that they were published to, and this counts only this node's.
     pub fn delayed_messages(&self, exchange: &ExchangeRecord) -> Option<u64> {
-        let store = self.node().queue(exchange.delay_store?)?;
-        Some(store.counts().messages())
+        Some(self.queue_counts(exchange.delay_store?)?.messages())
     }
 
     /// Every setting of a queue with its origin (argument, policy, operator policy, default of the

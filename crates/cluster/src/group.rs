@@ -141,6 +141,11 @@ pub trait ReplicaGroup<C>: Send + Sync {
     fn has_room(&self) -> bool;
     /// A look at the group.
     fn status(&self) -> GroupStatus;
+    /// Index of the last entry that this node knows to be committed. The default suits groups that
+    /// apply an entry in the step that commits it.
+    fn commit_index(&self) -> u64 {
+        self.status().applied_index
+    }
     /// Starts a change of the members.
     fn change_members(&self, change: MemberChange) -> Result<(), MemberError>;
     /// Asks another member to lead; success at once if it does already.

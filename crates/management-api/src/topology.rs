@@ -239,6 +239,9 @@ pub struct Exchange {
     /// Message counters and rates; absent until there is activity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
+    /// Messages whose delay is not over; only for the type `x-delayed-message`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub messages_delayed: Option<u64>,
     /// Publishes by channel; only when a single exchange is requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incoming: Option<Vec<Value>>,

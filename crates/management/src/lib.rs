@@ -9,6 +9,7 @@ mod apart;
 mod body;
 mod connections;
 mod cross_origin;
+mod delayed_counts;
 mod error;
 mod held_body;
 mod internal_client;

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::delayed_counts;
 use crate::list::ListQuery;
 use crate::routes::{self, consumers::Which, messages::errand::Errand};
 use crate::state::{Api, WeakApi};
@@ -36,6 +37,8 @@ pub(crate) enum Question {
     Errand(Box<Errand>),
     /// How many connections and channels there are.
     ClientTotals,
+    /// How many messages transient delayed exchanges hold on the node.
+    DelayedMessages,
     /// Closes the connection of this name.
     Close {
         name: String,
@@ -170,6 +173,7 @@ async fn answer(api: Api, asked: Asked) -> Vec<Value> {
             Question::Channel(name) => routes::clients::own_channel(&api, user, &name, &query),
             Question::Consumers(which) => routes::consumers::own_parts(&api, &which),
             Question::ClientTotals => vec![routes::overview::client_totals(&api, user)],
+            Question::DelayedMessages => delayed_counts::own_counts(&api),
             Question::Close { .. } | Question::Why { .. } | Question::Errand(_) => Vec::new(),
         }
     });

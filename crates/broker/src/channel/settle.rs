@@ -89,7 +89,9 @@ impl Channel {
         let taken = self.holder.take(tags, keep, &mut self.resolved);
         self.count_late();
         if self.mode == ChannelMode::Tx {
-            return taken.and(self.transaction.settle(how, &mut self.resolved));
+            let held = self.transaction.settle(how, &mut self.resolved);
+            self.show_uncommitted();
+            return taken.and(held);
         }
         self.gather(how);
         taken

@@ -65,12 +65,13 @@ impl Channel {
         Ok(())
     }
 
-    /// Tells listings how many publishes wait for the commit.
-    fn show_uncommitted(&self) {
-        self.holder
-            .facts
-            .uncommitted
-            .store(self.transaction.len() as u64, Ordering::Relaxed);
+    /// Updates the counts of publishes and settled deliveries that wait for the commit.
+    pub(super) fn show_uncommitted(&self) {
+        let facts = &self.holder.facts;
+        let publishes = self.transaction.publishes().len() as u64;
+        let acks = self.transaction.len() as u64 - publishes;
+        facts.uncommitted.store(publishes, Ordering::Relaxed);
+        facts.uncommitted_acks.store(acks, Ordering::Relaxed);
     }
 
     /// `tx.commit`: everything held back takes effect; done when all of it is safe. Answers false

@@ -191,6 +191,11 @@ impl ChannelView {
         self.0.facts.uncommitted.load(Ordering::Relaxed)
     }
 
+    /// Deliveries that were acknowledged or rejected in the open transaction.
+    pub fn uncommitted_acks(&self) -> u64 {
+        self.0.facts.uncommitted_acks.load(Ordering::Relaxed)
+    }
+
     /// Whether it confirms.
     pub fn is_confirming(&self) -> bool {
         self.0.facts.confirm.load(Ordering::Relaxed)

@@ -33,6 +33,8 @@ pub struct LogView {
     pub term: u64,
     /// The last entry written.
     pub last_index: u64,
+    /// The last entry that is known here to be committed.
+    pub commit_index: u64,
     /// The last entry that is committed and applied here.
     pub applied_index: u64,
     /// The last entry whose effects are in the queue's saved state; 0 before there is one.
@@ -74,6 +76,7 @@ impl Broker {
         Some(LogView {
             term: status.term,
             last_index: status.last_index,
+            commit_index: node.groups.commit_index(group)?.min(status.last_index),
             applied_index: status.applied_index,
             saved_index: storage.checkpoints().covered(store).unwrap_or(0),
             segments: storage.segments().usage(store).segments,

@@ -11,8 +11,10 @@ use rustc_hash::FxHashMap;
 
 use super::deaths::QueueDeaths;
 use super::incidents::HeldBecause;
+use super::resident::ResidentCounts;
 use super::traffic::QueueTraffic;
 use crate::broker::Broker;
+use crate::clock;
 use crate::queue::Queue;
 
 /// A queue at one moment.
@@ -22,6 +24,8 @@ pub struct QueueView {
     pub record: Arc<QueueRecord>,
     /// What it holds.
     pub counts: QueueCounts,
+    /// Its messages that are in memory, on the node that leads it.
+    pub resident: ResidentCounts,
     /// Bytes of memory that it takes, message bodies not counted.
     pub memory_bytes: usize,
     /// Ready messages of each priority that has any, from the highest.
@@ -65,6 +69,7 @@ impl QueueView {
             };
             Self {
                 counts: machine.counts(),
+                resident: ResidentCounts::of(state),
                 memory_bytes: machine.memory_bytes(),
                 ready_by_priority: match record.kind {
                     QueueKind::Quorum => machine.ready_by_priority().collect(),
@@ -127,6 +132,19 @@ impl Broker {
     pub fn unreadable_messages(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().queue(queue)?;
         queue.with_state(|state| state.storms.as_ref()?.unreadable.so_far())
+    }
+
+    /// Unreadable messages that wait for a retry, without those that are delayed for another reason.
+    pub fn messages_set_aside(&self, queue: QueueId) -> u64 {
+        let Some(queue) = self.node().queue(queue) else {
+            return 0;
+        };
+        let now = clock::now();
+        queue.with_state(|state| {
+            let storms = state.storms.as_ref();
+            let waiting = storms.map_or(0, |storms| storms.set_aside.waiting(now));
+            waiting.min(state.machine.counts().delayed)
+        })
     }
 
     /// Who holds deliveries of a queue, and since when the oldest of each; the longest first.

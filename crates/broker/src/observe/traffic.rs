@@ -170,6 +170,7 @@ pub(crate) struct ChannelFacts {
     pub(crate) transactional: AtomicBool,
     pub(crate) prefetch: AtomicU16,
     pub(crate) uncommitted: AtomicU64,
+    pub(crate) uncommitted_acks: AtomicU64,
 }
 
 /// What came and went since the node started.

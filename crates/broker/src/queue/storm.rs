@@ -3,6 +3,8 @@
 
 use broker_core::{Millis, Timestamp};
 
+use super::unreadable::SetAside;
+
 /// Least time between two events about one queue.
 const TELL_EVERY: Millis = Millis(60_000);
 
@@ -13,6 +15,8 @@ pub(crate) struct Storms {
     pub(crate) refusals: Storm,
     /// Messages that could not be read from the disk.
     pub(crate) unreadable: Storm,
+    /// Those of them that wait for a retry.
+    pub(crate) set_aside: SetAside,
 }
 
 /// See the module. Under the queue's lock.

@@ -1,6 +1,8 @@
 //! Messages that lie on the disk and cannot be read. They are set aside, so that they take up nobody's
 //! prefetch, and tried again later: a disk may have had a bad moment. One event a minute tells of them.
 
+use std::collections::VecDeque;
+
 use broker_core::queue::{Delivery, EntryId, HolderId};
 use broker_core::{Millis, Timestamp};
 
@@ -29,6 +31,30 @@ impl Unreadable {
     }
 }
 
+/// How many unreadable messages are due for a retry at each time, earliest first. The queue counts
+/// them among its delayed messages. Bounded by the milliseconds of [`TRY_AGAIN_AFTER`].
+#[derive(Debug, Default)]
+pub(crate) struct SetAside(VecDeque<(Timestamp, u64)>);
+
+impl SetAside {
+    fn add(&mut self, now: Timestamp, messages: u64) {
+        while self.0.front().is_some_and(|(due, _)| *due <= now) {
+            self.0.pop_front();
+        }
+        let due = now + TRY_AGAIN_AFTER;
+        match self.0.back_mut() {
+            Some((last, count)) if *last >= due => *count += messages,
+            _ => self.0.push_back((due, messages)),
+        }
+    }
+
+    /// Returns how many are not yet due. It does not know of those that were purged or have expired.
+    pub(crate) fn waiting(&self, now: Timestamp) -> u64 {
+        let waiting = self.0.iter().filter(|(due, _)| *due > now);
+        waiting.map(|(_, messages)| messages).sum()
+    }
+}
+
 impl Queue {
     /// Takes back what could not be sent. What needs no ack has left the queue already, and is lost.
     pub(super) fn set_aside(
@@ -42,13 +68,31 @@ impl Queue {
             return;
         };
         let (machine, effects) = state.machine_and_effects();
+        let mut kept = 0;
         for Unreadable { holder, entry, .. } in unreadable {
-            machine.set_aside(*holder, *entry, now + TRY_AGAIN_AFTER, effects);
+            kept += u64::from(machine.set_aside(*holder, *entry, now + TRY_AGAIN_AFTER, effects));
         }
-        let storm = &mut state.storms.get_or_insert_default().unreadable;
-        if let Some(messages) = storm.add(now, unreadable.len() as u64) {
+        let storms = state.storms.get_or_insert_default();
+        storms.set_aside.add(now, kept);
+        if let Some(messages) = storms.unreadable.add(now, unreadable.len() as u64) {
             let why = node.why_unreadable(self.store(), &first.content);
             node.incident(self, IncidentKind::MessagesUnreadable { messages, why });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_counts_once_however_often_it_is_retried() {
+        let mut set_aside = SetAside::default();
+        let (first, retry) = (Timestamp(5), Timestamp(5) + TRY_AGAIN_AFTER);
+        set_aside.add(first, 1);
+        set_aside.add(first, 2);
+        assert_eq!((set_aside.waiting(first), set_aside.waiting(retry)), (3, 0));
+        set_aside.add(retry, 3);
+        assert_eq!((set_aside.waiting(retry), set_aside.0.len()), (3, 1));
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::calls::Place;
 use super::wire::Wire;
 use crate::node::Node;
+use crate::observe::ResidentCounts;
 use crate::observe::traffic::QueueTraffic;
 use crate::queue::Queue;
 
@@ -30,6 +31,9 @@ const AT_ONCE: usize = 512;
 pub(super) struct Figures {
     counts: [u64; 14],
     traffic: [u64; 8],
+    /// Not part of the encoding, which older nodes share: `Wire::ExtendedFigures` carries it.
+    #[serde(skip)]
+    resident: ResidentCounts,
 }
 
 impl Figures {
@@ -69,6 +73,7 @@ impl Figures {
                 traffic.ack,
                 traffic.redeliver,
             ],
+            resident: ResidentCounts::default(),
         }
     }
 
@@ -171,6 +176,27 @@ impl Hearsay {
         }
     }
 
+    pub(super) fn hear_extended(&self, from: NodeId, figures: Vec<(u64, Figures, [u64; 4])>) {
+        for (queue, figures, [messages, ready, unacked, bytes]) in figures {
+            let resident = ResidentCounts {
+                messages,
+                ready,
+                unacked,
+                bytes,
+            };
+            self.heard.insert(
+                QueueId(queue),
+                (
+                    from,
+                    Figures {
+                        resident,
+                        ..figures
+                    },
+                ),
+            );
+        }
+    }
+
     /// What is new of the queues that this node decides in: of some, or of all that there are.
     fn news(
         &self,
@@ -198,6 +224,17 @@ impl Hearsay {
     }
 }
 
+/// Returns a row of `Wire::ExtendedFigures`.
+fn extended(&(queue, figures): &(u64, Figures)) -> (u64, Figures, [u64; 4]) {
+    let ResidentCounts {
+        messages,
+        ready,
+        unacked,
+        bytes,
+    } = figures.resident;
+    (queue, figures, [messages, ready, unacked, bytes])
+}
+
 impl Node {
     /// Something has happened to a queue. Answers whether anybody wants to know.
     pub(crate) fn note_news(&self, queue: QueueId) -> bool {
@@ -209,14 +246,17 @@ impl Node {
     }
 
     /// What the node that decides in a queue says of it; `None` when that is this one, or has said nothing.
-    pub(crate) fn figures_elsewhere(&self, queue: &Queue) -> Option<(QueueCounts, QueueTraffic)> {
+    pub(crate) fn figures_elsewhere(
+        &self,
+        queue: &Queue,
+    ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
         let replication = self.replication.as_ref()?;
         let Place::At(node) = self.place(queue) else {
             return None;
         };
         let heard = replication.hearsay.heard.get(&queue.id)?;
         let (from, figures) = &*heard;
-        (*from == node).then(|| (figures.counts(), figures.traffic()))
+        (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
     }
 
     /// Tells the others what has changed, when that is due. Called by the ticker.
@@ -245,17 +285,22 @@ impl Node {
                 // One that is not taken in yet is looked at again.
                 state.has_news = state.is_cold() && self.note_news(queue.id);
                 let counts = state.machine.counts();
-                (!state.is_cold()).then(|| Figures::of(&counts, &state.clients.traffic))
+                (!state.is_cold()).then(|| Figures {
+                    resident: ResidentCounts::of(state),
+                    ..Figures::of(&counts, &state.clients.traffic)
+                })
             });
             let is_own = self.place(&queue) == Place::Here;
             Some((queue.id, figures.filter(|_| is_own)?))
         });
         let news = replication.hearsay.news(figures, are_all);
         for some in news.chunks(AT_ONCE) {
-            let message = Wire::Figures(some.to_vec());
+            let message = Wire::ExtendedFigures(some.iter().map(extended).collect());
             for node in self.other_nodes() {
-                if replication.links.has(node, Skill::RollCalls) {
+                if replication.links.has(node, Skill::ExtendedStats) {
                     self.say(node, &message);
+                } else if replication.links.has(node, Skill::RollCalls) {
+                    self.say(node, &Wire::Figures(some.to_vec()));
                 }
             }
         }
@@ -303,6 +348,14 @@ mod tests {
             hearsay.news(now.into_iter(), true),
             [(1, Figures::default())]
         );
+    }
+
+    #[test]
+    fn messages_in_memory_do_not_alter_the_encoding_that_older_nodes_read() {
+        let mut figures = ready(3);
+        figures.resident.messages = 2;
+        let released = postcard::to_stdvec(&(figures.counts, figures.traffic)).unwrap();
+        assert_eq!(postcard::to_stdvec(&figures).unwrap(), released);
     }
 
     #[test]

@@ -109,6 +109,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         },
         Wire::Open(vec![(Tenant::Vhost(VhostName::new("/")), Open::default())]),
         Wire::Figures(vec![(2, Figures::default())]),
+        Wire::ExtendedFigures(vec![(2, Figures::default(), [3, 2, 1, 300])]),
         Wire::Excused {
             index: 9,
             nodes: vec![2, 3],

@@ -273,7 +273,7 @@ impl Node {
 
     fn answer_call(&self, from: NodeId, queue: u64, call: Call) -> Answer {
         if let Call::Copy = call {
-            return self.answer_copy(queue);
+            return self.answer_copy(from, queue);
         }
         let Some(queue) = self.led(queue) else {
             return Answer::Fault(WireFault::NotHere);
@@ -286,7 +286,7 @@ impl Node {
                     None => Answer::Fault(WireFault::NotHere),
                 }
             }
-            Call::Copy => self.answer_copy(queue.id.0),
+            Call::Copy => self.answer_copy(from, queue.id.0),
             // These take their time, and are answered by others.
             Call::Tell(_) | Call::Purge | Call::Backup { .. } => Answer::Fault(WireFault::NotHere),
             // Asked again soon.
@@ -301,9 +301,20 @@ impl Node {
         }
     }
 
-    fn answer_copy(&self, queue: u64) -> Answer {
+    fn answer_copy(&self, from: NodeId, queue: u64) -> Answer {
+        let replication = self.replication.as_ref();
+        let is_extended = replication.is_some_and(|own| own.links.has(from, Skill::ExtendedStats));
         let queue = self.queue(QueueId(queue));
         match queue.and_then(|queue| self.copy_of(&queue)) {
+            Some(copy) if is_extended => Answer::ExtendedCopy {
+                term: copy.term,
+                last_index: copy.last_index,
+                commit_index: copy.commit_index,
+                applied_index: copy.applied_index,
+                saved_index: copy.saved_index,
+                messages: copy.messages,
+                votes: copy.votes,
+            },
             Some(copy) => Answer::Copy {
                 term: copy.term,
                 last_index: copy.last_index,
@@ -565,6 +576,11 @@ impl Node {
             Wire::Figures(figures) => {
                 if let Some(replication) = &self.replication {
                     replication.hearsay.hear(from, figures);
+                }
+            }
+            Wire::ExtendedFigures(figures) => {
+                if let Some(replication) = &self.replication {
+                    replication.hearsay.hear_extended(from, figures);
                 }
             }
             Wire::Applied { index } => self.wait_no_more([from], index),

@@ -27,6 +27,8 @@ pub struct CopyView {
     pub term: u64,
     /// The last entry of its log.
     pub last_index: u64,
+    /// The last entry that it knows to be committed. Release 0.1.0 reports its applied index instead.
+    pub commit_index: u64,
     /// The last entry that it has applied.
     pub applied_index: u64,
     /// The last entry whose effects are in its saved state.
@@ -77,6 +79,7 @@ impl Node {
         Some(CopyView {
             term: status.term,
             last_index: status.last_index,
+            commit_index: self.groups.commit_index(group)?.min(status.last_index),
             applied_index: status.applied_index,
             saved_index: self
                 .storage
@@ -100,6 +103,23 @@ impl Node {
             return self.copy_of(queue);
         }
         match self.ask(node, queue.id, Call::Copy).await {
+            Some(Answer::ExtendedCopy {
+                term,
+                last_index,
+                commit_index,
+                applied_index,
+                saved_index,
+                messages,
+                votes,
+            }) => Some(CopyView {
+                term,
+                last_index,
+                commit_index,
+                applied_index,
+                saved_index,
+                messages,
+                votes,
+            }),
             Some(Answer::Copy {
                 term,
                 last_index,
@@ -110,6 +130,7 @@ impl Node {
             }) => Some(CopyView {
                 term,
                 last_index,
+                commit_index: applied_index,
                 applied_index,
                 saved_index,
                 messages,

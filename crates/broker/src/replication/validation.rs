@@ -36,6 +36,9 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::Figures(queues) => queues
             .iter()
             .all(|(_, figures)| figures.largest() <= QUEUE_COUNT_MAX),
+        Wire::ExtendedFigures(queues) => queues.iter().all(|(_, figures, resident)| {
+            resident.iter().copied().fold(figures.largest(), u64::max) <= QUEUE_COUNT_MAX
+        }),
         Wire::Open(tenants) => tenants.iter().all(|(_, open)| {
             open.connections.max(open.channels).max(open.consumers) <= TENANT_COUNT_MAX
         }),

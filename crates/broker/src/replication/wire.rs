@@ -98,6 +98,17 @@ pub(super) enum Answer {
     Told(Bytes),
     /// The result of a backup step, or why it failed.
     Backup(Result<backup::Reply, String>),
+    // From here on: `Skill::ExtendedStats`.
+    /// As `Copy`, with the commit index.
+    ExtendedCopy {
+        term: u64,
+        last_index: u64,
+        commit_index: u64,
+        applied_index: u64,
+        saved_index: u64,
+        messages: u64,
+        votes: bool,
+    },
 }
 
 /// A consumer with its channel, and the deliveries that it has in hand already.
@@ -326,6 +337,9 @@ pub(super) enum Wire {
         grants: Vec<Grant>,
         leader: LeaderState,
     },
+    // From here on: `Skill::ExtendedStats`.
+    /// As `Figures`, each with the numbers of its `ResidentCounts`.
+    ExtendedFigures(Vec<(u64, Figures, [u64; 4])>),
 }
 
 pub(super) fn write(message: &Wire) -> Option<Vec<u8>> {

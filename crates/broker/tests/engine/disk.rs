@@ -259,12 +259,37 @@ async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch()
     let counts = broker.queue_counts(queue).unwrap();
     assert_eq!((counts.ready, counts.unacked, counts.delayed), (0, 0, 2));
     assert_eq!(broker.unreadable_messages(queue).unwrap().0, 3);
+    assert_eq!(broker.messages_set_aside(queue), 2);
     let incidents = broker.recent_incidents();
     let told: Vec<_> = incidents.iter().map(|incident| &incident.kind).collect();
     let [IncidentKind::MessagesUnreadable { messages: 1, why }] = &told[..] else {
         panic!("one event for all, got {told:?}");
     };
     assert!(why.contains(".segment"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_that_are_paged_out_do_not_count_as_in_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    let mut client = Client::connect(&broker);
+    client.channel.confirm_select().unwrap();
+    client.declare("q", false, &[]).await;
+    publish(&mut client, "q", 0..500, &mut 0).await;
+    let record = {
+        let metadata = broker.metadata();
+        let vhost = metadata.vhost(&"/".into()).unwrap();
+        vhost.queue("q").unwrap().clone()
+    };
+    let resident = || broker.queue_view(&record).unwrap().resident;
+    assert_eq!((resident().messages, resident().bytes), (500, 500 * 200));
+    page_out(&broker, record.id, 50_000).await;
+    let left = resident();
+    assert!((1..500).contains(&left.messages), "{left:?}");
+    assert_eq!(
+        (left.ready, left.unacked, left.bytes),
+        (left.messages, 0, left.messages * 200)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -23,7 +23,7 @@ use crate::group::NodeId;
 const MAGIC: [u8; 4] = *b"SLMQ";
 /// Versions of the frames that this program speaks. A rolling upgrade needs each program to speak the
 /// newest version of the one before: `max` grows first, `min` follows a release later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 11 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 12 };
 
 /// What programs have learnt since the first version of the frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub enum Skill {
     Backups,
     /// The leader of a full queue shares its freed capacity among the channels of all nodes.
     SharedCapacity,
+    /// Queue statistics include the messages in memory, and members report their commit index.
+    ExtendedStats,
 }
 
 impl Skill {
@@ -70,6 +72,7 @@ impl Skill {
             Self::Errands => 9,
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
+            Self::ExtendedStats => 12,
         }
     }
 }

@@ -603,6 +603,11 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         }
     }
 
+    fn commit_index(&self) -> u64 {
+        let applied = self.shared.applied_index.load(Ordering::Acquire);
+        applied.max(self.shared.log.commit_index())
+    }
+
     fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
         let mut members = self.shared.members();
         match change {

@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use std::io;
 use std::mem;
 use std::ops::{Bound, RangeBounds};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -65,6 +66,8 @@ struct Shared {
     state: Mutex<State>,
     /// The last entry that the machine has, once there is one. Ends when it fails.
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
+    /// Machine index of the last entry that openraft has committed since the start.
+    commit_index: AtomicU64,
 }
 
 /// What is known of the log.
@@ -209,6 +212,7 @@ impl RaftLog {
             notes,
             state: Mutex::new(state),
             applied: OnceLock::new(),
+            commit_index: AtomicU64::new(0),
         }))
     }
 
@@ -311,6 +315,12 @@ impl RaftLog {
     pub(super) fn committed(&self) -> Option<LogId> {
         let applied = self.0.applied.get().and_then(|applied| *applied.borrow());
         self.0.state.lock().committed.max(applied)
+    }
+
+    /// Machine index of the last entry that is known to be committed, whether or not it is applied.
+    pub(super) fn commit_index(&self) -> u64 {
+        let logged = self.committed().map_or(0, |id| id.index + 1);
+        logged.max(self.0.commit_index.load(Ordering::Relaxed))
     }
 
     /// Logs how far the entries are committed, if that has changed. Nothing waits for the record.
@@ -523,6 +533,13 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         Ok(self.0.state.lock().vote)
     }
 
+    /// Kept for statistics only; `note_committed` writes the index that a restart uses.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        let index = committed.map_or(0, |id| id.index + 1);
+        self.0.commit_index.store(index, Ordering::Relaxed);
+        Ok(())
+    }
+
     async fn append<I>(
         &mut self,
         entries: I,
@@ -660,6 +677,17 @@ mod tests {
 
     impl LogNotes for Unsynced {
         fn durable(&self, _: Position, _: Option<u64>) {}
+    }
+
+    #[tokio::test]
+    async fn the_commit_index_advances_before_entries_are_applied() {
+        let state = voted(Vote::new_committed(3, 1));
+        let disk = Arc::new(Unsynced);
+        let mut log = RaftLog::new(StreamId(1), state, disk.clone(), disk);
+        assert_eq!(log.commit_index(), 0);
+        let committed = LogId::new(LeaderId::new(3, 1), 6);
+        log.save_committed(Some(committed)).await.unwrap();
+        assert_eq!((log.commit_index(), log.committed()), (7, None));
     }
 
     /// The record of an installed state may leave with its file as soon as it is written.

@@ -18,6 +18,7 @@ struct Channel {
     unacked: u64,
     unconfirmed: u64,
     uncommitted: u64,
+    uncommitted_acks: u64,
     prefetch: u64,
 }
 
@@ -137,6 +138,7 @@ fn look(api: &Api, view: &ChannelView) -> Channel {
         unacked: view.unacked(),
         unconfirmed: view.unconfirmed(),
         uncommitted: view.uncommitted(),
+        uncommitted_acks: view.uncommitted_acks(),
         prefetch: u64::from(view.prefetch()),
     }
 }
@@ -251,6 +253,15 @@ fn standing(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposi
         help,
         channels,
         |c| c.uncommitted,
+    );
+    let help = "Messages acknowledged in a transaction that is not yet committed.";
+    scope.write(
+        out,
+        Gauge,
+        "channel_acks_uncommitted",
+        help,
+        channels,
+        |c| c.uncommitted_acks,
     );
     let help = "Prefetch count for new consumers.";
     scope.write(out, Gauge, "consumer_prefetch", help, channels, |c| {

@@ -6,9 +6,10 @@ use broker::observe::Reach;
 use broker_core::{ExchangeName, VhostName};
 
 use super::channels::QueueNames;
-use super::exposition::Kind::Counter;
+use super::exposition::Kind::{Counter, Gauge};
 use super::exposition::{Exposition, Labels};
 use super::objects::{Labelled, Scope};
+use crate::delayed_counts::delayed_exchanges;
 use crate::state::Api;
 
 /// An exchange at one moment.
@@ -73,14 +74,44 @@ pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     let exchanges = exchanges(api, scope);
     publishes(api, &exchanges, scope, out);
     ways(api, &exchanges, scope, out);
+    delayed(api, scope, out);
 }
 
 pub(super) fn write_publishes(api: &Api, scope: &Scope, out: &mut Exposition) {
     publishes(api, &exchanges(api, scope), scope, out);
+    delayed(api, scope, out);
 }
 
 pub(super) fn write_ways(api: &Api, scope: &Scope, out: &mut Exposition) {
     ways(api, &exchanges(api, scope), scope, out);
+}
+
+/// Each node reports the stores that it leads, so that a sum over the nodes counts a message once.
+fn delayed(api: &Api, scope: &Scope, out: &mut Exposition) {
+    let name = "sluicemq_exchange_messages_delayed";
+    let help = "Messages that a delayed exchange holds until their delay is over.";
+    let broker = api.broker();
+    let mut sum: u64 = 0;
+    for exchange in delayed_exchanges(api) {
+        let is_led = exchange
+            .delay_store
+            .is_some_and(|store| broker.decides_in(store));
+        if !is_led || !scope.has_vhost(&exchange.vhost) {
+            continue;
+        }
+        let messages = broker.delayed_messages(&exchange).unwrap_or(0);
+        sum += messages;
+        if !scope.is_sum() {
+            let labels = [
+                ("vhost", exchange.vhost.as_str()),
+                ("exchange", exchange.name.as_str()),
+            ];
+            out.add(Gauge, name, help, &labels, messages);
+        }
+    }
+    if scope.is_sum() {
+        out.add(Gauge, name, help, &[], sum);
+    }
 }
 
 fn publishes(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposition) {

@@ -157,6 +157,17 @@ fn figures(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         views,
         |v| v.persistent().1,
     );
+    let mut in_memory = |name: &str, help: &str, of: fn(&QueueView) -> u64| {
+        scope.write(out, Gauge, name, help, views, of);
+    };
+    let help = "Messages in memory.";
+    in_memory("queue_messages_ram", help, |v| v.resident.messages);
+    let help = "Ready messages in memory.";
+    in_memory("queue_messages_ready_ram", help, |v| v.resident.ready);
+    let help = "Unacknowledged messages in memory.";
+    in_memory("queue_messages_unacked_ram", help, |v| v.resident.unacked);
+    let help = "Bytes of messages in memory.";
+    in_memory("queue_messages_ram_bytes", help, |v| v.resident.bytes);
     let help = "Bytes of memory used by the queue's data structures.";
     scope.write(out, Gauge, "queue_process_memory_bytes", help, views, |v| {
         v.memory_bytes as u64

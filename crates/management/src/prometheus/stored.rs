@@ -119,7 +119,7 @@ const FIGURES: [Figure; 6] = [
         "commit_index",
         Counter,
         "Last committed index of the queue's Raft log.",
-        |log| log.applied_index,
+        |log| log.commit_index,
     ),
     (
         "last_applied",

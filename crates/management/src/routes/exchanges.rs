@@ -13,6 +13,7 @@ use super::{GET, GET_PUT_DELETE, Paths, put_answer, resource};
 use crate::access::Caller;
 use crate::apart::apart;
 use crate::body::Body;
+use crate::delayed_counts::DelayedCounts;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
@@ -57,7 +58,7 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
             .filter(|vhost| caller.sees_into(&metadata, vhost.name()));
         seen.flat_map(sorted).collect()
     };
-    apart(move || answer(&api, &query, rows)).await
+    answer(api, query, rows).await
 }
 
 async fn list_of_vhost(
@@ -72,16 +73,20 @@ async fn list_of_vhost(
         caller.enter(&metadata, &vhost)?;
         sorted(metadata.vhost(&vhost)?)
     };
-    apart(move || answer(&api, &query, rows)).await
+    answer(api, query, rows).await
 }
 
-fn answer(api: &Api, query: &ListQuery, rows: Vec<Arc<ExchangeRecord>>) -> Result<Response> {
-    let histories = Histories::of(query);
-    query.answer(
-        rows,
-        |record| record.name.as_str(),
-        |record| show::json(&show::exchange(api, record, histories)),
-    )
+async fn answer(api: Api, query: ListQuery, rows: Vec<Arc<ExchangeRecord>>) -> Result<Response> {
+    let delayed = DelayedCounts::gather(&api, &rows).await;
+    apart(move || {
+        let histories = Histories::of(&query);
+        query.answer(
+            rows,
+            |record| record.name.as_str(),
+            |record| show::json(&show::exchange(&api, record, &delayed, histories)),
+        )
+    })
+    .await
 }
 
 async fn one(
@@ -97,7 +102,8 @@ async fn one(
         let found = metadata.vhost(&vhost)?.exchange(exchange_name(&exchange));
         found.ok_or(ApiError::ObjectNotFound)?.record().clone()
     };
-    let mut shown = show::exchange(&api, &record, Histories::of(&query));
+    let delayed = DelayedCounts::gather(&api, std::slice::from_ref(&record)).await;
+    let mut shown = show::exchange(&api, &record, &delayed, Histories::of(&query));
     shown.incoming = Some(Vec::new());
     shown.outgoing = Some(Vec::new());
     Ok(query.answer_one(show::json(&shown)))

@@ -115,13 +115,17 @@ async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
             let figure = ("refused_publishes".to_owned(), json!(messages));
             shown.figures.extend([figure]);
         }
-        if let Some((_, at)) = api.broker().unreadable_messages(record.id) {
+        if let Some((failures, at)) = api.broker().unreadable_messages(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;
-            let counts = api.broker().queue_counts(record.id).unwrap_or_default();
+            let set_aside = api.broker().messages_set_aside(record.id);
+            shown.figures.extend([
+                ("failed_reads".to_owned(), json!(failures)),
+                ("unreadable_messages".to_owned(), json!(set_aside)),
+            ]);
             shown.text.push_str(&format!(
                 "; failed to read messages from disk {seconds} s ago, {} set aside for a \
                  retry; stop the node and run `sluicemq check-data` to find the damage",
-                counted(counts.delayed, "message")
+                counted(set_aside, "message")
             ));
         }
         let view = api.broker().queue_view(&record);

@@ -169,7 +169,8 @@ fn node(api: &Api, histories: Histories) -> Node {
         being_drained: api.broker().is_drained(),
         os_pid: std::process::id().to_string(),
         uptime: api.uptime_ms(),
-        run_queue: 0,
+        run_queue: tokio::runtime::Handle::try_current()
+            .map_or(0, |runtime| runtime.metrics().global_queue_depth() as u64),
         processors: std::thread::available_parallelism().map_or(1, usize::from),
         rates_mode: "basic".into(),
         mem_used: process.resident_bytes,

@@ -223,6 +223,10 @@ pub(super) fn exchange_types() -> Vec<ExchangeType> {
             "Routes to one queue, chosen by consistent hashing over weighted bindings",
         ),
         of(
+            "x-delayed-message",
+            "Holds a message for the milliseconds in its x-delay header, then routes it",
+        ),
+        of(
             "x-local-random",
             "Routes to one random queue on the local node",
         ),

@@ -116,7 +116,7 @@ fn shown(api: &Api, record: &QueueRecord, member: &MemberView, has_leader: bool)
         shown["Last Log Index"] = json!(copy.last_index);
         shown["Last Written"] = json!(copy.last_index);
         shown["Last Applied"] = json!(copy.applied_index);
-        shown["Commit Index"] = json!(copy.applied_index);
+        shown["Commit Index"] = json!(copy.commit_index);
         shown["Snapshot Index"] = json!(copy.saved_index);
         shown["Term"] = json!(copy.term);
         shown["Messages"] = json!(copy.messages);
@@ -136,7 +136,7 @@ fn alone(api: &Api, record: &QueueRecord, log: Option<LogView>) -> Value {
         shown["Last Log Index"] = json!(log.last_index);
         shown["Last Written"] = json!(log.last_index);
         shown["Last Applied"] = json!(log.applied_index);
-        shown["Commit Index"] = json!(log.applied_index);
+        shown["Commit Index"] = json!(log.commit_index);
         shown["Snapshot Index"] = json!(log.saved_index);
     }
     shown

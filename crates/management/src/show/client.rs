@@ -132,7 +132,7 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: Histories) -> Ch
         messages_unacknowledged: view.unacked(),
         messages_unconfirmed: view.unconfirmed(),
         messages_uncommitted: view.uncommitted(),
-        acks_uncommitted: 0,
+        acks_uncommitted: view.uncommitted_acks(),
         pending_raft_commands: 0,
         cached_segments: 0,
         idle_since,

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::stats::{self, Histories};
 use super::{client, flow, strings, table, trouble};
+use crate::delayed_counts::DelayedCounts;
 use crate::paths;
 use crate::state::Api;
 use crate::statistics::{MESSAGES, READY, RECEIVED, SENT, UNACKED};
@@ -196,6 +197,7 @@ fn figures(
 ) -> QueueFigures {
     let is_quorum = record.kind == QueueKind::Quorum;
     let (persistent_messages, persistent_bytes) = persistent(record, &counts);
+    let resident = view.map(|view| view.resident).unwrap_or_default();
     let shown_tag = |tag: Option<&broker_core::ConsumerTag>| match (tag, detailed) {
         (Some(tag), _) => Some(json!(tag.as_str())),
         (None, true) => Some(Value::Null),
@@ -210,6 +212,8 @@ fn figures(
         messages_persistent: persistent_messages,
         message_bytes_persistent: persistent_bytes,
         message_bytes_unacknowledged: counts.unacked_bytes,
+        messages_ram: resident.messages,
+        message_bytes_ram: resident.bytes,
         consumers: counts.consumers,
         consumer_capacity: consumer_capacity(counts),
         consumer_utilisation: consumer_capacity(counts),
@@ -237,8 +241,8 @@ fn figures(
     let exclusive = view.and_then(|view| view.exclusive_consumer.as_ref());
     figures.exclusive_consumer_tag = shown_tag(exclusive);
     figures.storage_version = Some(2);
-    figures.messages_ready_ram = Some(0);
-    figures.messages_unacknowledged_ram = Some(0);
+    figures.messages_ready_ram = Some(resident.ready);
+    figures.messages_unacknowledged_ram = Some(resident.unacked);
     figures
 }
 
@@ -251,7 +255,12 @@ fn consumer_capacity(counts: QueueCounts) -> f64 {
     }
 }
 
-pub(crate) fn exchange(api: &Api, record: &ExchangeRecord, histories: Histories) -> Exchange {
+pub(crate) fn exchange(
+    api: &Api,
+    record: &ExchangeRecord,
+    delayed: &DelayedCounts,
+    histories: Histories,
+) -> Exchange {
     let counts = api
         .broker()
         .exchange_traffic(&record.vhost, record.name.as_str());
@@ -272,6 +281,7 @@ pub(crate) fn exchange(api: &Api, record: &ExchangeRecord, histories: Histories)
         user_who_performed_action: author.map_or(INTERNAL_USER, UserName::as_str).to_owned(),
         policy: record.policy.as_deref().map(str::to_owned),
         message_stats,
+        messages_delayed: delayed.of(api, record),
         incoming: None,
         outgoing: None,
     }

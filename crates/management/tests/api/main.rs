@@ -2,6 +2,7 @@
 
 mod access;
 mod clients;
+mod counts;
 mod definitions;
 mod disk;
 mod events;

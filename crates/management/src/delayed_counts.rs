@@ -1,0 +1,71 @@
+//! Counts the messages that delayed exchanges hold back, in the whole cluster.
+//!
+//! Every node knows the count of a durable exchange, whose messages are replicated. A transient one
+//! keeps each message on the node that it was published to, so the other nodes are asked for theirs.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use broker_core::metadata::{ExchangeRecord, Vhost};
+use serde_json::{Value, json};
+
+use crate::list::ListQuery;
+use crate::neighbours::{self, Question};
+use crate::state::Api;
+
+/// What other nodes hold for transient delayed exchanges, by the id of the exchange's store.
+#[derive(Debug, Default)]
+pub(crate) struct DelayedCounts(HashMap<u64, u64>);
+
+impl DelayedCounts {
+    /// Asks the other nodes, if one of these exchanges can have messages there.
+    pub(crate) async fn gather(api: &Api, exchanges: &[Arc<ExchangeRecord>]) -> Self {
+        let mut counts = Self::default();
+        if !exchanges.iter().any(|exchange| is_per_node(exchange)) {
+            return counts;
+        }
+        let query = ListQuery::default();
+        for row in neighbours::ask_all(api, Question::DelayedMessages, None, &query).await {
+            if let Ok((store, messages)) = serde_json::from_value::<(u64, u64)>(row) {
+                let sum = counts.0.entry(store).or_default();
+                *sum = sum.saturating_add(messages);
+            }
+        }
+        counts
+    }
+
+    /// Returns the messages that the exchange holds back; `None` if it is not a delayed exchange.
+    pub(crate) fn of(&self, api: &Api, exchange: &ExchangeRecord) -> Option<u64> {
+        let remote = self.0.get(&exchange.delay_store?.0).copied();
+        let known = api.broker().delayed_messages(exchange);
+        Some(known.unwrap_or(0).saturating_add(remote.unwrap_or(0)))
+    }
+}
+
+fn is_per_node(exchange: &ExchangeRecord) -> bool {
+    exchange.delay_store.is_some() && !exchange.durable
+}
+
+/// Returns all delayed exchanges.
+pub(crate) fn delayed_exchanges(api: &Api) -> Vec<Arc<ExchangeRecord>> {
+    let metadata = api.broker().metadata();
+    let all = metadata.vhosts().flat_map(Vhost::exchanges);
+    let records = all.map(|exchange| exchange.record());
+    records
+        .filter(|record| record.delay_store.is_some())
+        .cloned()
+        .collect()
+}
+
+/// Returns this node's response to [`Question::DelayedMessages`]: pairs of store id and count.
+pub(crate) fn own_counts(api: &Api) -> Vec<Value> {
+    let exchanges = delayed_exchanges(api);
+    let per_node = exchanges.iter().filter(|exchange| is_per_node(exchange));
+    per_node
+        .filter_map(|exchange| {
+            let store = exchange.delay_store?.0;
+            let messages = api.broker().delayed_messages(exchange)?;
+            Some(json!([store, messages]))
+        })
+        .collect()
+}
