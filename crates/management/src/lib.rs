@@ -7,6 +7,7 @@
 mod access;
 mod apart;
 mod body;
+mod compression;
 mod connections;
 mod cross_origin;
 mod delayed_counts;

@@ -20,12 +20,13 @@ mod totals;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::middleware::from_extractor_with_state;
+use axum::middleware::{from_extractor_with_state, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 
 use crate::access::Monitor;
 use crate::apart::apart;
+use crate::compression;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{Methods, get};
@@ -45,6 +46,7 @@ pub(crate) fn paths(state: Api) -> Router {
         metrics = metrics.route_layer(from_extractor_with_state::<Monitor, _>(state.clone()));
     }
     metrics
+        .route_layer(from_fn_with_state(state.clone(), compression::on_request))
         .route("/healthz/live", get(live).into_router())
         .route("/healthz/ready", get(ready).into_router())
         .fallback(async || ApiError::ObjectNotFound)

@@ -65,7 +65,7 @@ fn all() -> Paths {
         .merge(permissions::paths())
         .merge(limits::paths())
         .merge(policies::paths())
-        .merge(parameters::paths())
+        .merge(parameters::paths().holding_secrets())
         .merge(exchanges::paths())
         .merge(queues::paths())
         .merge(cluster::paths())
@@ -74,11 +74,11 @@ fn all() -> Paths {
         .merge(bindings::paths())
         .merge(clients::paths())
         .merge(consumers::paths())
-        .merge(definitions::paths())
+        .merge(definitions::paths().holding_secrets())
         .merge(backup::paths())
         .merge(features::paths())
         .merge(reload::paths())
-        .merge(logins::paths())
+        .merge(logins::paths().holding_secrets())
         .merge(health::paths())
         .merge(insight::paths())
         .merge(events::paths())
@@ -99,6 +99,10 @@ pub(crate) fn api(state: Api) -> Router {
     };
     served
         .fallback(nothing_here)
+        .layer(middleware::from_fn_with_state(
+            state.clone(),
+            crate::compression::on_request,
+        ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
             crate::cross_origin::guard,
@@ -129,6 +133,13 @@ impl Paths {
     pub(crate) fn route(mut self, path: &'static str, resource: Resource) -> Self {
         self.router = self.router.route(path, resource.methods);
         self.listed.push((path, resource.allow));
+        self
+    }
+
+    /// Declares that responses of these paths can hold credentials, so they are not compressed.
+    fn holding_secrets(mut self) -> Self {
+        let exempt = middleware::map_response(crate::compression::exempt);
+        self.router = self.router.route_layer(exempt);
         self
     }
 

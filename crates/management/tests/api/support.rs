@@ -1,5 +1,6 @@
 //! A broker with its HTTP side on free ports, and a client that knows just enough HTTP.
 
+use std::io::Read;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use base64::prelude::BASE64_STANDARD;
 use broker::{Broker, BrokerOptions, Outbox, Outgoing, Session, SessionOptions};
 use broker_core::metadata::beginning;
 use broker_core::{UserName, VhostName};
+use flate2::read::GzDecoder;
 use management::{ListenerInfo, Management, ManagementOptions};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -183,6 +185,7 @@ pub(crate) struct Http {
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) head: String,
+    /// The body, decompressed if it was compressed.
     pub(crate) text: String,
 }
 
@@ -223,13 +226,17 @@ impl Http {
 
     /// Sends this to the letter; answers all that comes until the connection ends.
     pub(crate) async fn say(&self, words: &str) -> String {
+        String::from_utf8(self.exchange(words).await).expect("text")
+    }
+
+    async fn exchange(&self, words: &str) -> Vec<u8> {
         let connected = TcpStream::connect(self.address).await;
         let mut stream = connected.expect("a connection");
         let sent = stream.write_all(words.as_bytes()).await;
         sent.expect("a sent request");
         let mut bytes = Vec::new();
         stream.read_to_end(&mut bytes).await.expect("an answer");
-        String::from_utf8(bytes).expect("text")
+        bytes
     }
 
     pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Answer {
@@ -243,8 +250,17 @@ impl Http {
         }
         request.push_str("\r\n");
         request.push_str(body);
-        let answer = self.say(&request).await;
-        let (head, text) = answer.split_once("\r\n\r\n").expect("a head");
+        let answer = self.exchange(&request).await;
+        let head_end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+        let head_end = head_end.expect("a head");
+        let head = std::str::from_utf8(&answer[..head_end]).expect("text");
+        let mut content = &answer[head_end + 4..];
+        let mut text = String::new();
+        let read = match head.contains("content-encoding: gzip") {
+            true => GzDecoder::new(content).read_to_string(&mut text),
+            false => Read::read_to_string(&mut content, &mut text),
+        };
+        read.expect("text");
         let status = head
             .split(' ')
             .nth(1)
@@ -254,7 +270,7 @@ impl Http {
         Answer {
             status,
             head: head.to_lowercase(),
-            text: text.to_owned(),
+            text,
         }
     }
 }
