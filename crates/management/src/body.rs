@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
-use crate::request_body::{RequestBody, USUAL_BYTES_MAX};
+use crate::request_body::{LARGE_BYTES_MAX, RequestBody, USUAL_BYTES_MAX};
 use crate::state::Api;
 
 /// The octets that a text in base64 stands for.
@@ -33,6 +33,19 @@ impl FromRequestParts<Api> for Body {
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
         let body = RequestBody::from_request_parts(parts, api).await?;
         Self::parse(&body.read(USUAL_BYTES_MAX).await?)
+    }
+}
+
+/// A [`Body`] with the large limit, for requests that grow with the installation, such as lists of
+/// names. Only for routes that need the tag `policymaker` or `administrator`.
+pub(crate) struct LargeBody(pub(crate) Body);
+
+impl FromRequestParts<Api> for LargeBody {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
+        let body = RequestBody::from_request_parts(parts, api).await?;
+        Body::parse(&body.read(LARGE_BYTES_MAX).await?).map(Self)
     }
 }
 

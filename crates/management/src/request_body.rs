@@ -22,7 +22,8 @@ use crate::state::Api;
 pub(crate) const LOGIN_BYTES_MAX: usize = 8 << 10;
 /// The limit of most routes.
 pub(crate) const USUAL_BYTES_MAX: usize = 1 << 20;
-/// The limit of a published message (16 MiB as base64), of definitions and of policy files.
+/// The limit of a published message (16 MiB as base64), of definitions, policies and parameters, and
+/// of bulk deletions.
 pub(crate) const LARGE_BYTES_MAX: usize = 24 << 20;
 
 /// A body must arrive within this time, plus one second for each [`BYTES_PER_SECOND_MIN`] so far.
@@ -30,6 +31,9 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND_MIN: f64 = 64.0 * 1024.0;
 /// The raw bytes, the parsed strings, and what the handler makes of them.
 const COPIES: usize = 3;
+/// A body of unknown length reserves memory for the route's limit only once it exceeds this size.
+/// Some clients send even the smallest bodies in chunks, and those must not wait for that memory.
+const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 /// A body that no handler has read is discarded up to this size. A connection cannot continue
 /// behind an unread body, and clients that send credentials only when challenged send it twice.
 const DISCARDED_BYTES_MAX: u64 = 64 << 10;
@@ -65,11 +69,10 @@ impl RequestBody {
             discard(body).await;
             return Err(too_large());
         }
-        self.memory
-            .resize(COPIES * announced.unwrap_or(bytes_max))
-            .await?;
+        let mut covered_bytes = announced.unwrap_or(UNRESERVED_BYTES_MAX);
+        self.memory.resize(COPIES * covered_bytes).await?;
         let mut bytes = Vec::with_capacity(announced.unwrap_or(0));
-        let (began, mut chunks) = (Instant::now(), body.into_data_stream());
+        let (mut began, mut chunks) = (Instant::now(), body.into_data_stream());
         loop {
             let earned = Duration::from_secs_f64(bytes.len() as f64 / BYTES_PER_SECOND_MIN);
             let deadline = (began + earned).min(Instant::now()) + TIME_MAX;
@@ -83,6 +86,12 @@ impl RequestBody {
             let chunk = chunk.map_err(|error| ApiError::bad_request(error.to_string()))?;
             if bytes.len() + chunk.len() > bytes_max {
                 return Err(too_large());
+            }
+            if bytes.len() + chunk.len() > covered_bytes {
+                let waiting = Instant::now();
+                covered_bytes = bytes_max;
+                self.memory.resize(COPIES * covered_bytes).await?;
+                began += waiting.elapsed();
             }
             bytes.extend_from_slice(&chunk);
         }

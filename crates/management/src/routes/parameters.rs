@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{GET, GET_PUT_DELETE, Paths, delete_answer, put_answer, resource};
 use crate::access::{Caller, Policymaker};
-use crate::body::Body;
+use crate::body::LargeBody;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
@@ -153,7 +153,7 @@ async fn put(
     Policymaker(caller): Policymaker,
     Path((component, vhost, name)): Path<(String, String, String)>,
     State(api): State<Api>,
-    body: Body,
+    LargeBody(body): LargeBody,
 ) -> Result<StatusCode> {
     let vhost = VhostName::new(vhost);
     let existed = {
@@ -291,7 +291,7 @@ async fn global_put(
     _: Policymaker,
     Path(name): Path<String>,
     State(api): State<Api>,
-    body: Body,
+    LargeBody(body): LargeBody,
 ) -> Result<StatusCode> {
     let value = body
         .term("value")?

@@ -9,7 +9,7 @@ use broker_core::policy::{PolicyForm, PolicyScope};
 
 use super::{GET, GET_PUT_DELETE, Paths, delete_answer, put_answer, resource};
 use crate::access::{Administrator, Caller, Policymaker};
-use crate::body::Body;
+use crate::body::{Body, LargeBody};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
@@ -135,7 +135,7 @@ async fn put(
     Policymaker(caller): Policymaker,
     Path((vhost, policy)): Path<(String, String)>,
     State(api): State<Api>,
-    body: Body,
+    LargeBody(body): LargeBody,
 ) -> Result<StatusCode> {
     set(&api, &caller, vhost, &policy, PolicyScope::User, &body).await
 }
@@ -144,7 +144,7 @@ async fn operator_put(
     Administrator(caller): Administrator,
     Path((vhost, policy)): Path<(String, String)>,
     State(api): State<Api>,
-    body: Body,
+    LargeBody(body): LargeBody,
 ) -> Result<StatusCode> {
     set(&api, &caller, vhost, &policy, PolicyScope::Operator, &body).await
 }

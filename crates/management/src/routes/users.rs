@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{GET, GET_PUT_DELETE, POST, Paths, delete_answer, put_answer, resource};
 use crate::access::Administrator;
-use crate::body::{Body, decoded};
+use crate::body::{Body, LargeBody, decoded};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, post};
@@ -169,7 +169,11 @@ async fn delete(
     delete_answer(&api.apply(MetadataChange::DeleteUser { user }).await?)
 }
 
-async fn bulk_delete(_: Administrator, State(api): State<Api>, body: Body) -> Result<StatusCode> {
+async fn bulk_delete(
+    _: Administrator,
+    State(api): State<Api>,
+    LargeBody(body): LargeBody,
+) -> Result<StatusCode> {
     body.require(&["users"])?;
     let Some(Value::Array(users)) = body.get("users") else {
         return Err(ApiError::bad_request("users must be an array of names"));

@@ -79,3 +79,43 @@ async fn a_chunked_body_that_the_route_ignores_is_read_before_the_response() {
     socket.read_to_string(&mut rest).await.unwrap();
     assert!(rest.contains("HTTP/1.1 401"), "{rest}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn policies_parameters_and_bulk_deletions_may_exceed_the_usual_limit() {
+    let stage = Stage::set().await;
+    let policy = json!({"pattern": "^q", "definition": {"max-length": 1}});
+    for (method, path, body, status) in [
+        ("PUT", "/api/policies/%2F/p", policy.clone(), 201),
+        ("PUT", "/api/operator-policies/%2F/p", policy, 201),
+        ("PUT", "/api/global-parameters/p", json!({"value": 1}), 201),
+        (
+            "POST",
+            "/api/users/bulk-delete",
+            json!({"users": ["a"]}),
+            204,
+        ),
+    ] {
+        let padded = format!("{body}{}", " ".repeat(1 << 20));
+        let answer = stage.admin().send(method, path, &padded).await;
+        answer.expect_status(status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_body_may_arrive_in_chunks() {
+    let stage = Stage::set().await;
+    for (name, bytes) in [("small", 10), ("large", 100_000)] {
+        let value = "v".repeat(bytes);
+        let body = json!({"value": value}).to_string();
+        let path = format!("/api/global-parameters/{name}");
+        let request = format!(
+            "PUT {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
+             authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\ntransfer-encoding: chunked\r\n\r\n\
+             {:x}\r\n{body}\r\n0\r\n\r\n",
+            body.len()
+        );
+        let answer = stage.nobody().say(&request).await;
+        assert!(answer.starts_with("HTTP/1.1 201"), "{answer}");
+        assert_eq!(stage.admin().get(&path).await.json()["value"], value);
+    }
+}
