@@ -91,7 +91,7 @@ async fn compressed(response: Response, memory: Reservation) -> Result<Response>
 
 /// Returns `None` if the result would be larger than the input.
 fn gzip(plain: &[u8]) -> Option<Vec<u8>> {
-    let mut buffer = vec![0; plain.len()];
+    let mut buffer = vec![0_u8; plain.len()];
     let bytes = {
         let mut encoder = GzEncoder::new(Cursor::new(buffer.as_mut_slice()), Compression::fast());
         encoder.write_all(plain).ok()?;

@@ -10,7 +10,7 @@ const GZIP: &str = "accept-encoding: br, gzip;q=0.8";
 async fn lists_metrics_and_pages_are_compressed_on_request() {
     let stage = Stage::set().await;
     for (http, path, expected) in [
-        (stage.admin(), "/api/exchanges", "amq.topic"),
+        (stage.admin(), "/api/nodes", "mem_used"),
         (stage.scraper(), "/metrics", "rabbitmq_queues"),
         (stage.nobody(), "/style.css", "color"),
     ] {
