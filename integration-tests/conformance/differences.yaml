@@ -40,3 +40,5 @@ differences:
     reason: "RabbitMQ answers commit-ok although the queue refused the messages; this broker tells it, as for a classic queue."
   - race: channel::nothing_is_delivered_behind_the_brokers_close
     reason: "RabbitMQ may deliver what was under way to the channel's writer when it closes it; AMQP 0-9-1 section 1.5.2.5 wants nothing more on the channel."
+  - test: queue::arguments::the_master_locator_is_the_older_name_of_the_leader_locator
+    reason: "RabbitMQ 4.3 closes the connection (541) unless its deprecated feature queue_master_locator is permitted; Spring's anonymous queues always send the argument."

@@ -132,3 +132,19 @@ fn a_rejected_message_is_where_it_went_when_the_next_question_is_answered() {
         assert_eq!(channel.ready("own.dead"), count);
     }
 }
+
+// A key has one byte for its length, in AMQP and in a stored message.
+#[test]
+fn a_dead_letter_routing_key_beyond_255_bytes_is_cut() {
+    own_broker(|| {
+        let channel = Connection::open(broker().address()).channel(1);
+        channel.declare(&QueueSpec::durable("own.cut"));
+        channel.bind("own.cut", "amq.fanout", "");
+        let source =
+            QueueSpec::durable("own.long").argument("x-dead-letter-exchange", "amq.fanout");
+        channel.declare(&source.argument("x-dead-letter-routing-key", "k".repeat(300)));
+        channel.put_all("own.long", ["a"]);
+        channel.discard(&channel.get_soon("own.long"));
+        assert_eq!(channel.take_key("own.cut"), [b'k'; 255]);
+    });
+}

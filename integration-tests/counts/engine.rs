@@ -149,7 +149,7 @@ fn many_queues(queues: u64) {
                 .block_on(consume(&mut node.channel, name, true));
             let _within = node.runtime.enter();
             let publish = Publish {
-                routing_key: name,
+                routing_key: name.as_bytes(),
                 ..message("")
             };
             node.channel.publish(publish).expect("nothing to refuse");
@@ -175,7 +175,7 @@ async fn consume(channel: &mut Channel, queue: &str, no_ack: bool) {
 fn message(exchange: &str) -> Publish<'_> {
     Publish {
         exchange,
-        routing_key: "q",
+        routing_key: b"q",
         mandatory: false,
         immediate: false,
         properties: &[0x10, 0, 2],

@@ -399,3 +399,26 @@ fn a_relaxed_redeclaration_keeps_a_quorum_queue_and_still_compares_its_limits() 
     let limited = QueueSpec::durable("q").argument("x-max-length", 1);
     assert_eq!(channel.refused(&queue_declare(&limited)).code, 406);
 }
+
+#[test]
+fn binary_routing_keys_and_a_queue_with_the_master_locator_are_kept() {
+    let keys = [&[0xFF; 255][..], "\u{F7E9}".as_bytes()];
+    over_restart(
+        |channel| {
+            let spec = QueueSpec::durable("keys").argument("x-queue-master-locator", "random");
+            channel.declare(&spec);
+            channel.bind("keys", "amq.fanout", "");
+            let publication =
+                Publication::new("amq.fanout", "", "m").with(Properties::persistent());
+            for key in keys {
+                channel.publish_with_key(&publication, key);
+            }
+        },
+        |channel, end| {
+            channel.consume(&integration_tests::ConsumerSpec::of("keys"));
+            for key in keys {
+                assert_eq!(channel.expect_key("basic.deliver"), key, "{end}");
+            }
+        },
+    );
+}

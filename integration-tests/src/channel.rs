@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::connection::{Close, Connection, Content, Instead, PATIENCE, QUIET, publish_octets};
 use crate::request::{self, ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
-use crate::wire::{Method, Properties, Table, frame};
+use crate::wire::{Argument, Method, Properties, Table, frame};
 
 /// How often a condition that must come true is looked at.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -231,6 +231,39 @@ impl Channel {
     pub fn publish(&self, publication: &Publication) {
         self.count_published(1);
         self.connection.publish(self.number, publication);
+    }
+
+    /// Publishes with a routing key of any bytes, and waits for the ack.
+    #[track_caller]
+    pub fn publish_with_key(&self, publication: &Publication, routing_key: &[u8]) {
+        self.confirm_select();
+        self.count_published(1);
+        let mut method = request::basic_publish(publication);
+        let replaced = frame::ENVELOPE_BYTES + method.encode().len();
+        method.arguments[2] = Argument::ShortString(routing_key.to_vec());
+        let mut octets = frame::frame(frame::METHOD, self.number, &method.encode());
+        let whole = publish_octets(self.number, publication, self.connection.frame_max());
+        octets.extend_from_slice(&whole[replaced..]);
+        self.connection.send_octets(&octets);
+        assert!(self.outcomes().iter().all(|(_, ack)| *ack), "a nack");
+    }
+
+    /// Takes a message out of a queue that has just one, and returns the bytes of its routing key.
+    #[track_caller]
+    pub fn take_key(&self, queue: &str) -> Vec<u8> {
+        self.expect_ready(queue, 1);
+        self.send(&request::basic_get(queue, true));
+        self.expect_key("basic.get-ok")
+    }
+
+    /// The bytes of the routing key of the next `basic.deliver`, `basic.get-ok` or `basic.return`.
+    #[track_caller]
+    pub fn expect_key(&self, name: &str) -> Vec<u8> {
+        let (method, _) = self.wait_for(&[name]);
+        match &method.arguments[if name == "basic.deliver" { 4 } else { 3 }] {
+            Argument::ShortString(key) => key.clone(),
+            other => panic!("expected a routing key in {name}; came {other:?}"),
+        }
     }
 
     /// Publishes in one write, so that the broker finds all in one read.

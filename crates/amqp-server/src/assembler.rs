@@ -71,15 +71,16 @@ fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolFault> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PublishCall {
     pub(crate) exchange: Box<str>,
-    pub(crate) routing_key: Box<str>,
+    pub(crate) routing_key: Box<[u8]>,
     pub(crate) mandatory: bool,
     pub(crate) immediate: bool,
 }
 
-impl From<&BasicPublish<&str>> for PublishCall {
-    fn from(call: &BasicPublish<&str>) -> Self {
+impl PublishCall {
+    /// `exchange` is the call's, as text.
+    pub(crate) fn new(exchange: &str, call: &BasicPublish<&[u8]>) -> Self {
         Self {
-            exchange: call.exchange.into(),
+            exchange: exchange.into(),
             routing_key: call.routing_key.into(),
             mandatory: call.mandatory,
             immediate: call.immediate,

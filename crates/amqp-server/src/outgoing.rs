@@ -4,7 +4,7 @@ use std::ptr;
 
 use amqp::{
     BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicReturn, Content, ContentByReference,
-    FrameEncoder, Properties, ReplyCode, encode_ack, encode_method, encode_nack, octets_of,
+    FrameEncoder, Properties, ReplyCode, encode_ack, encode_method, encode_nack,
 };
 use broker::{MessageView, Outgoing};
 use bytes::Bytes;
@@ -62,7 +62,7 @@ fn encode(
                 delivery_tag: *delivery_tag,
                 redelivered: *redelivered,
                 exchange: message.exchange.as_bytes(),
-                routing_key: &octets_of(message.routing_key),
+                routing_key: &message.routing_key.bytes(),
             };
             encode_deliver(encoder, buffer, channel, &deliver, message, rest);
         }
@@ -131,7 +131,7 @@ fn encode_deliver(
     ] = rest
         && ptr::eq(consumer_tag.as_bytes(), deliver.consumer_tag)
         && ptr::eq(message.exchange, first.exchange)
-        && ptr::eq(message.routing_key, first.routing_key)
+        && message.routing_key.is_identical(&first.routing_key)
         && *redelivered == deliver.redelivered
         && !is_shared(message)
     {
@@ -150,8 +150,8 @@ fn encode_return(
     let returned = BasicReturn {
         reply_code: why.0,
         reply_text: why.1.as_bytes(),
-        exchange: &octets_of(message.exchange)[..],
-        routing_key: &octets_of(message.routing_key),
+        exchange: message.exchange.as_bytes(),
+        routing_key: &message.routing_key.bytes(),
     };
     if !is_shared(message) {
         encoder.return_(buffer.small(), channel, &returned, content(message));

@@ -8,12 +8,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use amqp::{
-    BasicPublish, Frame, FrameDecoder, FrameFault, FrameKind, Method, MethodFault, text_of,
-};
+use amqp::{BasicPublish, Frame, FrameDecoder, FrameFault, FrameKind, Method, MethodFault};
 use broker::{IncomingBodies, Publish, Session, Signal};
-use broker_core::Refusal;
 use broker_core::refusal::Scope;
+use broker_core::{ExchangeName, Refusal};
 
 use crate::assembler::{self, Assembly, PublishCall, Step};
 use crate::channel_table::{ChannelTable, Slot};
@@ -326,7 +324,15 @@ impl Serving {
         let at = MethodId::of(frame.payload);
         let mut sequel = Sequel::new(self.decoder, number, rest);
         let settled = match method {
-            Method::BasicPublish(publish) => return self.publish(&frame, &publish, rest),
+            Method::BasicPublish(publish) => {
+                let call = BasicPublish {
+                    exchange: publish.exchange.as_bytes(),
+                    routing_key: publish.routing_key.as_bytes(),
+                    mandatory: publish.mandatory,
+                    immediate: publish.immediate,
+                };
+                return self.publish(&frame, publish.exchange, &call, rest);
+            }
             Method::BasicAck(ack) => {
                 let first = iter::once((ack.delivery_tag, ack.multiple));
                 open.channel
@@ -353,19 +359,18 @@ impl Serving {
         frame: &Frame<'_>,
         rest: &'a [u8],
     ) -> Result<Accepted<'a>, Failure> {
-        let raw = Method::raw_publish(frame.payload);
-        let names = raw.and_then(|raw| Some((text_of(raw.exchange)?, text_of(raw.routing_key)?)));
-        let (Some(raw), Some((exchange, routing_key))) = (raw, names) else {
+        let Some(call) = Method::raw_publish(frame.payload) else {
             let MethodId { class, method } = MethodId::of(frame.payload);
             return Err(undecodable(MethodFault::NotUtf8 { class, method }, frame));
         };
-        let publish = BasicPublish {
-            exchange: exchange.as_str(),
-            routing_key: routing_key.as_str(),
-            mandatory: raw.mandatory,
-            immediate: raw.immediate,
-        };
-        self.publish(frame, &publish, rest)
+        match str::from_utf8(call.exchange) {
+            Ok(exchange) => self.publish(frame, exchange, &call, rest),
+            // No exchange can be declared with such a name.
+            Err(_) => Err(refused_publish(Refusal::ExchangeNotFound {
+                exchange: ExchangeName::new(String::from_utf8_lossy(call.exchange)),
+                vhost: self.session.who().1.clone(),
+            })),
+        }
     }
 
     /// Takes basic.publish: together with its content when that is all here, else as the
@@ -373,7 +378,8 @@ impl Serving {
     fn publish<'a>(
         &mut self,
         frame: &Frame<'_>,
-        call: &BasicPublish<&str>,
+        exchange: &str,
+        call: &BasicPublish<&[u8]>,
         rest: &'a [u8],
     ) -> Result<Accepted<'a>, Failure> {
         let Some(open) = self.channels.touch(frame.channel) else {
@@ -382,11 +388,11 @@ impl Serving {
         let mut sequel = Sequel::new(self.decoder, frame.channel, rest);
         let (method, size_max) = (frame.payload, self.message_size_max);
         let Some(first) = sequel.first_content(size_max) else {
-            open.assembly = Some(Assembly::AwaitHeader(PublishCall::from(call)));
+            open.assembly = Some(Assembly::AwaitHeader(PublishCall::new(exchange, call)));
             return Ok(DONE);
         };
         let publish = Publish {
-            exchange: call.exchange,
+            exchange,
             routing_key: call.routing_key,
             mandatory: call.mandatory,
             immediate: call.immediate,

@@ -18,7 +18,6 @@ mod notation;
 mod octets;
 mod properties;
 mod properties_builder;
-mod raw_text;
 mod reply_code;
 mod table_codec;
 mod table_serde;
@@ -46,7 +45,6 @@ pub use frame::{
     Snippet,
 };
 pub use method::{Method, MethodFault, OtherMethod};
-pub use raw_text::{octets_of, text_of};
 pub use reply_code::{ReplyCode, ReplyScope, reply_text};
 
 /// The other methods' types, as `amq-protocol` defines them.

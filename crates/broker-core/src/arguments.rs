@@ -25,9 +25,14 @@ pub const QUEUE_TYPE: &str = "x-queue-type";
 /// The argument that names the dead-letter exchange.
 pub const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 
+/// The argument that says where a queue's leader is placed.
+pub const QUEUE_LEADER_LOCATOR: &str = "x-queue-leader-locator";
+
+/// The older name of [`QUEUE_LEADER_LOCATOR`], for classic queues. Spring's anonymous queues send it.
+pub const QUEUE_MASTER_LOCATOR: &str = "x-queue-master-locator";
+
 const MESSAGE_TTL: &str = "x-message-ttl";
-const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
-const QUEUE_MASTER_LOCATOR: &str = "x-queue-master-locator";
+pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
 const PRIORITY: &str = "x-priority";
 const STREAM_OFFSET: &str = "x-stream-offset";
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
@@ -38,7 +43,7 @@ enum Check {
     Anything,
     /// A truth value.
     Bool,
-    /// `x-dead-letter-routing-key`: a string, beside an exchange.
+    /// `x-dead-letter-routing-key`: a string of any bytes, beside an exchange.
     DeadLetterRoutingKey,
     /// A whole number of at least 0.
     Count,
@@ -132,8 +137,8 @@ const ARGUMENTS: &[Argument] = &[
     argument("x-delayed-retry-min", BOTH, Check::Anything),
     argument("x-delayed-retry-max", BOTH, Check::Anything),
     argument("x-quorum-initial-group-size", QUORUM, Check::Positive),
-    argument("x-queue-leader-locator", BOTH, Check::Locator),
-    argument(QUEUE_MASTER_LOCATOR, CLASSIC, Check::Anything),
+    argument(QUEUE_LEADER_LOCATOR, BOTH, Check::Locator),
+    argument(QUEUE_MASTER_LOCATOR, CLASSIC, Check::Locator),
     argument("x-initial-cluster-size", NEITHER, Check::Positive),
     argument(
         "x-max-age",
@@ -225,7 +230,7 @@ pub(crate) fn check_dead_letter_exchange(
 /// there is none of another type.
 ///
 /// # Errors
-/// `InvalidArgument`, `UnsupportedArgument`, `DeprecatedFeature`.
+/// `InvalidArgument`, `UnsupportedArgument`.
 pub(crate) fn check_queue_arguments(
     kind: QueueKind,
     arguments: &Table,
@@ -237,7 +242,8 @@ pub(crate) fn check_queue_arguments(
         .filter(|argument| argument.kinds.contains(&kind))
     {
         if let Some(value) = arguments.get(argument.key) {
-            check(argument, value, arguments, queue, vhost)?;
+            check_value(&argument.check, value, arguments)
+                .map_err(|why| invalid(argument.key, why, queue, vhost))?;
         }
     }
     let of_others = ARGUMENTS
@@ -263,20 +269,23 @@ pub(crate) fn compared_arguments(kind: QueueKind) -> impl Iterator<Item = &'stat
     keys(false).chain(keys(true))
 }
 
-fn check(
-    argument: &Argument,
-    value: &Value,
-    arguments: &Table,
-    queue: &QueueName,
-    vhost: &VhostName,
-) -> Result<()> {
-    if argument.key == QUEUE_MASTER_LOCATOR {
-        return Err(Refusal::DeprecatedFeature {
-            feature: "queue_master_locator".into(),
-        });
+/// The argument, if any, for which release 0.1.0 refused a new queue that is valid now. A replay of
+/// that release's log must refuse it again.
+pub fn refused_by_first_release(arguments: &Table) -> Option<&'static str> {
+    let key = arguments.get(DEAD_LETTER_ROUTING_KEY);
+    if key.is_some_and(|key| key.as_str().is_none()) {
+        return Some(DEAD_LETTER_ROUTING_KEY);
     }
-    check_value(&argument.check, value, arguments)
-        .map_err(|why| invalid(argument.key, why, queue, vhost))
+    arguments
+        .contains_key(QUEUE_MASTER_LOCATOR)
+        .then_some(QUEUE_MASTER_LOCATOR)
+}
+
+/// The leader locator among a queue's arguments. The newer name wins.
+pub(crate) fn locator(arguments: &Table) -> Option<&Value> {
+    arguments
+        .get(QUEUE_LEADER_LOCATOR)
+        .or_else(|| arguments.get(QUEUE_MASTER_LOCATOR))
 }
 
 fn check_value(check: &Check, value: &Value, arguments: &Table) -> Result<(), ArgumentFault> {
@@ -322,7 +331,9 @@ fn check_value(check: &Check, value: &Value, arguments: &Table) -> Result<(), Ar
             }
         }
         Check::DeadLetterRoutingKey => {
-            text(value)?;
+            if !matches!(value, Value::LongString(_)) {
+                return Err(unacceptable(value));
+            }
             match arguments.get(DEAD_LETTER_EXCHANGE) {
                 Some(_) => Ok(()),
                 None => Err(ArgumentFault::DeadLetterKeyAlone),

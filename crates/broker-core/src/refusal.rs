@@ -279,6 +279,11 @@ pub enum Refusal {
         queue: QueueName,
         vhost: VhostName,
     },
+    /// Something that nodes of an earlier release cannot read.
+    #[error(
+        "{what} is not accepted until all nodes of the cluster are upgraded; finish the upgrade"
+    )]
+    UpgradeUnfinished { what: Box<str> },
     /// A name or key that no short string holds.
     #[error("{what} name is longer than {} bytes", crate::names::NAME_BYTES_MAX)]
     NameTooLong { what: Box<str> },

@@ -17,8 +17,11 @@ pub use request::{
 
 use crate::exchange::table::{ExchangeSlot, Probe, Target, Targets};
 use crate::metadata::{Exchange, QueueId, Vhost};
-use crate::names::ExchangeName;
+use crate::names::{ExchangeName, NAME_BYTES_MAX, QueueName};
 use crate::refusal::{Refusal, Result};
+
+/// What the generated addresses of direct replies begin with.
+pub const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// Header that names the delay of a message, in milliseconds.
 const DELAY_HEADER: &str = "x-delay";
@@ -38,6 +41,8 @@ const QUEUES_SCANNED_MAX: usize = 16;
 pub struct Routed {
     /// The queues, each once.
     pub queues: SmallVec<[QueueId; 4]>,
+    /// Addresses of direct replies, each once. Whether a client waits there is not known here.
+    pub replies: Vec<QueueName>,
     /// Recent-history exchanges that want to remember the message.
     pub histories: SmallVec<[ExchangeName; 1]>,
     /// Delayed exchanges that hold the message for so many milliseconds; after that it is routed
@@ -55,6 +60,9 @@ pub struct Routed {
 impl Routed {
     fn clear(&mut self) {
         self.queues.clear();
+        if !self.replies.is_empty() {
+            self.replies.clear();
+        }
         self.histories.clear();
         self.delays.clear();
         self.seen.clear();
@@ -77,6 +85,16 @@ impl Routed {
         }
     }
 
+    #[cold]
+    fn add_reply(&mut self, key: &[u8]) {
+        if let Ok(name) = std::str::from_utf8(key)
+            && name.starts_with(REPLY_PREFIX)
+            && name.len() <= NAME_BYTES_MAX
+        {
+            self.replies.push(QueueName::new(name));
+        }
+    }
+
     fn visit(&mut self, exchange: ExchangeSlot) {
         if !self.visited.contains(&exchange) {
             self.visited.push(exchange);
@@ -92,6 +110,28 @@ impl Vhost {
     // rabbitmq docs: exchanges; amqp 3.1.3
     pub fn route(&self, request: &RouteRequest<'_>, out: &mut Routed) -> Result<()> {
         out.clear();
+        self.walk(request, out)
+    }
+
+    /// Finds the queues of a message that the exchange `source` passes on to the request's exchange.
+    /// The message does not go through `source` again.
+    ///
+    /// # Errors
+    /// Those of `route`.
+    pub fn route_onward(
+        &self,
+        source: &str,
+        request: &RouteRequest<'_>,
+        out: &mut Routed,
+    ) -> Result<()> {
+        out.clear();
+        out.visited.extend(self.exchange_slot(source));
+        self.walk(request, out)
+    }
+
+    /// Follows the bindings from the request's exchange, past those that `out` has visited.
+    #[inline(always)]
+    fn walk(&self, request: &RouteRequest<'_>, out: &mut Routed) -> Result<()> {
         let first = self
             .exchange_slot(request.exchange)
             .ok_or_else(|| self.no_exchange(request))?;
@@ -102,8 +142,8 @@ impl Vhost {
                 vhost: self.name().clone(),
             });
         }
+        let mut next = out.visited.len();
         out.visit(first);
-        let mut next = 0;
         let mut targets = Targets::new();
         while let Some(slot) = out.visited.get(next).copied() {
             next += 1;
@@ -127,6 +167,7 @@ impl Vhost {
     }
 
     /// One exchange: its own targets, or its alternate exchange when there is none.
+    #[inline(always)]
     fn route_at(
         &self,
         exchange: &Exchange,
@@ -165,9 +206,14 @@ impl Vhost {
     ) {
         if exchange.is_default() {
             for key in request.keys() {
-                if let Some(queue) = self.queue_of_key(key) {
-                    targets.push(Target::Queue(queue));
+                match self.queue_of_key(key) {
+                    Some(queue) => targets.push(Target::Queue(queue)),
+                    None => out.add_reply(key),
                 }
+            }
+            if out.replies.len() > 1 {
+                out.replies.sort_unstable();
+                out.replies.dedup();
             }
             return;
         }

@@ -297,7 +297,8 @@ pub struct QueueSettings {
     pub overflow: Overflow,
     /// Where dead messages go; the empty name is the default exchange.
     pub dead_letter_exchange: Option<ExchangeName>,
-    /// With which key they go there; none keeps the message's own keys.
+    /// With which key they go there; none keeps the message's own keys. For display:
+    /// `QueueRecord::dead_letter_routing_key` has the exact bytes.
     pub dead_letter_routing_key: Option<Arc<str>>,
     /// How surely.
     pub dead_letter_strategy: DeadLetterStrategy,

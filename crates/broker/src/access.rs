@@ -80,7 +80,7 @@ impl Access {
         &mut self,
         node: &Node,
         exchange: &str,
-        key: &str,
+        key: &[u8],
         properties: Properties<'_>,
     ) -> Result<(), Refusal> {
         let version = node.metadata.version();
@@ -124,7 +124,7 @@ impl Access {
 
     fn publishable(&mut self, node: &Node, exchange: &str) -> Result<Publishable, Refusal> {
         if let Some((last, verdict)) = &self.last
-            && is_same_name(last, exchange)
+            && is_same_name(&**last, exchange)
         {
             return Ok(*verdict);
         }
@@ -158,14 +158,14 @@ impl Access {
         &self,
         node: &Node,
         exchange: &str,
-        key: &str,
+        key: &[u8],
         properties: Properties<'_>,
     ) -> Result<(), Refusal> {
         let metadata = node.metadata.read();
         let check = |key: &[u8]| {
             metadata.check_topic_access(&self.user, &self.vhost, exchange, key, Permission::Write)
         };
-        check(key.as_bytes())?;
+        check(key)?;
         let headers = properties.headers().ok().flatten().unwrap_or_default();
         // A header that is no array is the router's to refuse.
         let copies = carbon_copy_keys(&headers).unwrap_or_default();

@@ -4,6 +4,7 @@
 //! Changes nothing in the directory. Knows the batches and states of this crate; the bytes below
 //! are read by `storage`.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -138,7 +139,10 @@ struct Saving<'a> {
 struct Line<'a> {
     entry: u64,
     exchange: &'a str,
-    routing_key: &'a str,
+    routing_key: Cow<'a, str>,
+    /// The exact key, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    routing_key_base64: Option<String>,
     properties: String,
     body: String,
 }
@@ -240,10 +244,12 @@ impl Saving<'_> {
         let Some(file) = self.open.get_mut(&queue) else {
             return Ok(());
         };
+        let key = blob.routing_key.bytes();
         let line = Line {
             entry: id,
             exchange: blob.exchange,
-            routing_key: blob.routing_key,
+            routing_key: String::from_utf8_lossy(&key),
+            routing_key_base64: str::from_utf8(&key).is_err().then(|| STANDARD.encode(&key)),
             properties: STANDARD.encode(blob.properties),
             body: STANDARD.encode(blob.body),
         };

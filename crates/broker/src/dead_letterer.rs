@@ -16,7 +16,6 @@ use broker_core::ExchangeName;
 use broker_core::dead_letter::{self, Death};
 use broker_core::queue::EntryId;
 use broker_core::router::{RouteRequest, Routed, carbon_copy_keys};
-use broker_core::settings::QueueSettings;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -28,8 +27,9 @@ use crate::observe::incidents::HeldBecause;
 use crate::origin::{DeadLetterReceipt, Origin};
 use crate::progress::{Progress, ProgressTable};
 use crate::queue::{DeadLetterJob, Queue};
-use crate::record::{Blob, EntryMeta, NewMessage};
+use crate::record::{EntryMeta, NewMessage};
 use crate::route::{InlineTurn, Route};
+use crate::routing_key::{self, RoutingKey};
 use crate::until::until;
 
 thread_local! {
@@ -188,12 +188,13 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
     let exchange = exchange.ok_or(HeldBecause::ExchangeMissing)?;
     let loaded = job.loaded.as_ref().ok_or(HeldBecause::Unreadable)?;
     let blob = loaded.blob().ok_or(HeldBecause::Unreadable)?;
+    let own_key = blob.routing_key.bytes();
     let death = Death {
         queue: queue.name.as_str(),
         reason: job.reason,
         at: clock::now(),
         exchange: blob.exchange,
-        routing_key: blob.routing_key,
+        routing_key: &own_key,
         copies_count: !blob.keys_replaced,
         past: job.past.as_deref(),
     };
@@ -205,24 +206,29 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
         .ok()
         .flatten()
         .unwrap_or_default();
+    // rabbitmq docs: dead letter exchanges, routing
+    let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
+    let escaped_key = new_key.and_then(|key| node.escaped_own_key(key));
     let letter = Letter {
-        settings: &record.settings,
-        blob,
+        routing_key: new_key.unwrap_or(&own_key),
+        keys_replaced: blob.keys_replaced || new_key.is_some(),
         headers: &headers,
         seed: job.progress.seed,
     };
     let route = Arc::new(letter.route(node, queue, exchange)?);
-    if route.is_empty() {
+    if route.is_empty() && !route.has_replies() {
         return Err(HeldBecause::NoRoute);
     }
     let message = NewMessage {
         exchange: exchange.as_str(),
-        routing_key: letter.routing_key(),
+        routing_key: new_key.map_or(blob.routing_key, |key| {
+            RoutingKey::with_escaped(key, escaped_key.as_deref())
+        }),
         properties: &properties,
-        body: letter.blob.body,
+        body: blob.body,
         dead_lettered: true,
         has_bcc: headers.contains_key("BCC"),
-        keys_replaced: blob.keys_replaced || record.settings.dead_letter_routing_key.is_some(),
+        keys_replaced: letter.keys_replaced,
     };
     let scan = Properties::trusted(&properties).scan();
     let meta = EntryMeta {
@@ -235,13 +241,15 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
         acquired_count: job.acquired_count,
     };
     if job.kept {
-        let progress = job.progress.clone();
+        let mut progress = job.progress.clone();
+        route.send_replies_once(node, &message, &mut progress);
         let parts = route.parts(node, &progress);
         for part in &parts {
             part.admit_internal(node, &message);
         }
         send_kept(node, queue, job.entry, progress, &parts, &meta, &message);
     } else {
+        route.send_replies(node, &message);
         route.admit_internal(node, &message);
         let mut turn = InlineTurn::default();
         route.send(node, &meta, &message, &mut turn, || {
@@ -256,21 +264,13 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
 
 /// A dead letter and what decides its way.
 struct Letter<'a> {
-    settings: &'a QueueSettings,
-    blob: Blob<'a>,
+    routing_key: &'a [u8],
+    keys_replaced: bool,
     headers: &'a Table,
     seed: u64,
 }
 
 impl Letter<'_> {
-    // rabbitmq docs: dead letter exchanges, routing
-    fn routing_key(&self) -> &str {
-        self.settings
-            .dead_letter_routing_key
-            .as_deref()
-            .unwrap_or(self.blob.routing_key)
-    }
-
     /// The queues that take the letter, without those that it would go round to.
     fn route(
         &self,
@@ -279,19 +279,15 @@ impl Letter<'_> {
         exchange: &ExchangeName,
     ) -> Result<Route, HeldBecause> {
         // A dead-letter key replaces all keys, for good; until then, the copies are routed again.
-        let extra_keys = match self.settings.dead_letter_routing_key {
-            None if !self.blob.keys_replaced => carbon_copy_keys(self.headers).unwrap_or_default(),
-            _ => Default::default(),
+        let extra_keys = match self.keys_replaced {
+            false => carbon_copy_keys(self.headers).unwrap_or_default(),
+            true => Default::default(),
         };
         let request = RouteRequest {
             extra_keys: &extra_keys,
             seed: self.seed,
             from_publisher: false,
-            ..RouteRequest::publish(
-                exchange.as_str(),
-                self.routing_key().as_bytes(),
-                self.headers,
-            )
+            ..RouteRequest::publish(exchange.as_str(), self.routing_key, self.headers)
         };
         let mut routed = Routed::default();
         node.metadata

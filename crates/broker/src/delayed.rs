@@ -96,11 +96,12 @@ pub(crate) fn release(
         true => Default::default(),
         false => carbon_copy_keys(&headers).unwrap_or_default(),
     };
+    let key = blob.routing_key.bytes();
     let request = RouteRequest {
         extra_keys: &extra_keys,
         seed: job.progress.seed,
         from_publisher: false,
-        ..RouteRequest::publish(exchange.as_str(), blob.routing_key.as_bytes(), &headers)
+        ..RouteRequest::publish(exchange.as_str(), &key, &headers)
     };
     let mut routed = Routed::default();
     let metadata = node.metadata.read();
@@ -131,7 +132,8 @@ pub(crate) fn release(
         progress.in_histories = !routed.histories.is_empty();
     }
     let route = Route::routed(node, &store.vhost, &routed);
-    if route.is_empty() {
+    route.send_replies_once(node, &message, &mut progress);
+    if route.is_empty() && !route.has_replies() {
         tracing::debug!(vhost = %store.vhost, %exchange, "dropped an unroutable delayed message");
         store.dead_lettered(node, job.entry, Ok(()));
         return Ok(());

@@ -130,13 +130,13 @@ fn prepare<'a>(
     };
     let mut read = read.iter();
     // Those of the delivery before, which most have as well.
-    let (mut names, mut consumer, mut tag) = (("", ""), None, None);
+    let (mut names, mut consumer, mut tag) = (("", &b""[..]), None, None);
     for delivery in deliveries {
         let Some((blob, owner)) = find_blob(&delivery.content, &mut read, names) else {
             ready.unreadable.push(Unreadable::of(delivery));
             continue;
         };
-        names = (blob.exchange, blob.routing_key);
+        names = (blob.exchange, blob.routing_key.stored);
         if consumer != delivery.consumer {
             consumer = delivery.consumer;
             tag = consumer.and_then(|id| Some(tags.get(&id)?.as_str()));
@@ -163,7 +163,7 @@ fn prepare<'a>(
 fn find_blob<'a>(
     content: &'a Content,
     read: &mut impl Iterator<Item = &'a Option<LoadedBlob>>,
-    names: (&'a str, &'a str),
+    names: (&'a str, &'a [u8]),
 ) -> Option<(Blob<'a>, &'a Bytes)> {
     let (bytes, owner) = match content {
         Content::Resident { batch, at, len } => (

@@ -25,6 +25,7 @@ use crate::origin::Origin;
 use crate::outbox::MessageView;
 use crate::record::{EntryMeta, NewMessage};
 use crate::route::{InlineTurn, Route};
+use crate::routing_key::RoutingKey;
 
 /// Where copies are published.
 const TRACE_EXCHANGE: &str = "amq.rabbitmq.trace";
@@ -141,9 +142,10 @@ pub(crate) fn publish(node: &Node, vhost: &VhostName, copies: impl IntoIterator<
             continue;
         }
         let properties = PropertiesBuilder::new().headers(&copy.headers).build();
+        let escaped_key = node.escaped_own_key(copy.key.as_bytes());
         let message = NewMessage {
             exchange: TRACE_EXCHANGE,
-            routing_key: &copy.key,
+            routing_key: RoutingKey::with_escaped(copy.key.as_bytes(), escaped_key.as_deref()),
             properties: &properties,
             body: &copy.body,
             ..NewMessage::EMPTY
@@ -175,10 +177,11 @@ fn is_copy(exchange: &str, properties: Properties<'_>) -> bool {
 
 /// Its key, and those of its copies.
 fn routing_keys(message: &MessageView<'_>) -> Vec<Value> {
+    let key = message.routing_key.bytes();
     let headers = Properties::trusted(message.properties).headers();
     let headers = headers.ok().flatten().unwrap_or_default();
     let copies = carbon_copy_keys(&headers).unwrap_or_default();
-    let keys = std::iter::once(message.routing_key.as_bytes()).chain(copies);
+    let keys = std::iter::once(&*key).chain(copies);
     keys.map(text).collect()
 }
 

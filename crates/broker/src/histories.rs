@@ -1,4 +1,4 @@
-//! What recent-history exchanges remember, and tell a queue that is bound to them later.
+//! What recent-history exchanges remember, and replay to a queue or exchange that is bound to them later.
 //!
 //! Kept in memory only: a history is a courtesy to late comers, not a store.
 // rabbitmq: x-recent-history
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use amqp::Properties;
 use broker_core::exchange::{RECENT_HISTORY_LENGTH_DEFAULT, recent_history_length};
 use broker_core::metadata::{Binding, Destination};
+use broker_core::router::{LazyMessage, MessageView as _, RouteRequest, Routed, carbon_copy_keys};
 use broker_core::{ExchangeName, VhostName};
 use dashmap::DashMap;
 
@@ -81,27 +82,14 @@ impl Histories {
         self.by_exchange.clear();
     }
 
-    /// A queue was bound: it gets what went before.
+    /// A queue or an exchange was bound: it gets what went before.
     pub(crate) fn tell(&self, node: &Node, vhost: &VhostName, binding: &Binding) {
-        let Destination::Queue(queue) = &binding.destination else {
-            return;
-        };
         let key = (vhost.clone(), binding.source.clone());
         let Some(history) = self.by_exchange.get(&key) else {
             return;
         };
         let messages: Vec<Arc<[u8]>> = history.messages.iter().cloned().collect();
         drop(history);
-        let queue = {
-            let metadata = node.metadata.read();
-            let found = metadata
-                .vhost(vhost)
-                .ok()
-                .and_then(|vhost| vhost.queue(queue.as_str()));
-            found.and_then(|record| node.queue(record.id))
-        };
-        let Some(queue) = queue else { return };
-        let route = Arc::new(Route::of(std::iter::once(queue)));
         let mut turn = InlineTurn::default();
         for blob in messages.iter().filter_map(|bytes| Blob::parse(bytes)) {
             let scan = Properties::trusted(blob.properties).scan();
@@ -112,8 +100,50 @@ impl Histories {
                 ..EntryMeta::default()
             };
             let message = blob.again();
+            let Some(routed) = replay_targets(node, vhost, binding, &blob) else {
+                break;
+            };
+            for exchange in &routed.histories {
+                self.remember(node, vhost, exchange, &message);
+            }
+            let route = Arc::new(Route::routed(node, vhost, &routed));
+            route.send_replies(node, &message);
             route.send(node, &meta, &message, &mut turn, || Origin::Nobody);
+            if turn.is_full() {
+                turn.end(node);
+            }
         }
         turn.end(node);
     }
+}
+
+/// Where a remembered message goes through a new binding. `None` when the destination is gone.
+fn replay_targets(
+    node: &Node,
+    vhost: &VhostName,
+    binding: &Binding,
+    blob: &Blob<'_>,
+) -> Option<Routed> {
+    let metadata = node.metadata.read();
+    let vhost = metadata.vhost(vhost).ok()?;
+    let mut routed = Routed::default();
+    match &binding.destination {
+        Destination::Queue(queue) => routed.queues.push(vhost.queue(queue.as_str())?.id),
+        Destination::Exchange(exchange) => {
+            let message = LazyMessage::new(Properties::trusted(blob.properties));
+            let headers = message.headers().filter(|_| !blob.keys_replaced);
+            let extra_keys = headers.and_then(|headers| carbon_copy_keys(headers).ok());
+            let key = blob.routing_key.bytes();
+            let request = RouteRequest {
+                extra_keys: extra_keys.as_deref().unwrap_or_default(),
+                seed: rand::random(),
+                from_publisher: false,
+                ..RouteRequest::publish(exchange.as_str(), &key, &message)
+            };
+            vhost
+                .route_onward(binding.source.as_str(), &request, &mut routed)
+                .ok()?;
+        }
+    }
+    Some(routed)
 }

@@ -58,6 +58,7 @@ mod replication;
 mod replies;
 mod route;
 mod route_cache;
+mod routing_key;
 mod server_name;
 mod session;
 mod signals;
@@ -68,6 +69,7 @@ mod tenants;
 mod timers;
 mod touched;
 mod until;
+mod upgrade;
 mod warming;
 
 pub use backup::restore::{RestoreAs, RestoreError, restore};
@@ -93,6 +95,7 @@ pub use outbox::{
 };
 pub use platform::memory_limit_bytes;
 pub use replication::{ClusterMember, ClusterOptions, NODES_MAX};
+pub use routing_key::RoutingKey;
 pub use session::{Session, SessionOptions, TlsDetails};
 pub use signals::Signal;
 pub use startup::Startup;

@@ -5,6 +5,7 @@
 
 mod asking;
 mod json;
+mod revision;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -162,7 +163,9 @@ impl MetadataStore {
         let Some(staging) = self.staging.get() else {
             return receiver;
         };
-        match json::write_change(change, author) {
+        let is_upgraded = || self.node.upgrade().is_some_and(|node| node.is_upgraded());
+        let revision = revision::of(change, is_upgraded);
+        match json::write_change(change, author, revision) {
             Ok(bytes) if let Some(asking) = &self.asking => {
                 if let Some(node) = self.node.upgrade() {
                     asking.ask(&node, staging, (change, bytes), answer);
@@ -203,8 +206,7 @@ impl MetadataStore {
 
             match json::read_change(bytes) {
                 Ok(change) => {
-                    let author = json::read_author(bytes, &change);
-                    let outcome = self.apply_change(index, &change, author.as_ref());
+                    let outcome = self.apply_change(index, &change, bytes);
                     each(&change, outcome, asked);
                 }
                 Err(error) => {
@@ -229,10 +231,12 @@ impl MetadataStore {
         &self,
         index: u64,
         change: &MetadataChange,
-        author: Option<&UserName>,
+        json: &[u8],
     ) -> Result<Outcome, Refusal> {
+        let author = json::read_author(json, change);
         let mut state = self.state.write();
-        let outcome = state.metadata.apply_as(change, author);
+        let outcome = revision::check(&state.metadata, change, json)
+            .and_then(|()| state.metadata.apply_as(change, author.as_ref()));
         state.applied = state.applied.max(index);
         self.version
             .store(state.metadata.version(), Ordering::Release);

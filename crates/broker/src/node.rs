@@ -183,6 +183,8 @@ impl Node {
         author: Option<&UserName>,
     ) -> Result<Outcome, Refusal> {
         self.metadata.check_patterns(change).await?;
+        let renamed = self.with_renamed_locator(change);
+        let change = renamed.as_ref().unwrap_or(change);
         let placed = self.placed(change);
         let Ok((index, outcome)) = self
             .metadata

@@ -21,7 +21,7 @@ pub struct MessageView<'a> {
     /// Exchange of the original publish.
     pub exchange: &'a str,
     /// Routing key of the original publish.
-    pub routing_key: &'a str,
+    pub routing_key: crate::RoutingKey<'a>,
     /// Raw property block: flag words and fields, as they came in.
     pub properties: &'a [u8],
     /// The body.

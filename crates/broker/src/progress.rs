@@ -21,7 +21,7 @@ pub(crate) enum Destination {
 }
 
 impl Destination {
-    pub(crate) fn chosen(exchange: &str, routing_key: &str) -> Self {
+    pub(crate) fn chosen(exchange: &str, routing_key: &[u8]) -> Self {
         let mut hasher = DefaultHasher::new();
         (exchange, routing_key).hash(&mut hasher);
         Self::Chosen(hasher.finish())
@@ -36,6 +36,8 @@ pub(crate) struct Progress {
     pub(crate) seed: u64,
     /// Whether the recent-history exchanges on its way have it.
     pub(crate) in_histories: bool,
+    /// Whether the direct replies on its way were sent.
+    pub(crate) replied: bool,
     /// Sorted. Bounded by the queues that exist.
     taken: Arc<[QueueId]>,
 }
@@ -46,6 +48,7 @@ impl Progress {
             destination,
             seed: rand::random(),
             in_histories: false,
+            replied: false,
             taken: Arc::default(),
         }
     }
@@ -81,7 +84,7 @@ impl ProgressTable {
 
     /// Keeps the outcome of an attempt, unless nothing was achieved.
     pub(crate) fn note(&mut self, entry: EntryId, mut progress: Progress) {
-        if progress.taken.is_empty() && !progress.in_histories {
+        if progress.taken.is_empty() && !progress.in_histories && !progress.replied {
             return;
         }
         // Neighbours mostly have the same targets, and share one list.
@@ -122,7 +125,7 @@ mod tests {
         let mut table = ProgressTable::default();
         table.note(entry, taken_by(&[target]));
         assert!(table.of(entry, Destination::Configured).has(target));
-        assert!(!table.of(entry, Destination::chosen("x", "k")).has(target));
+        assert!(!table.of(entry, Destination::chosen("x", b"k")).has(target));
         table.forget(entry);
         assert!(table.0.is_empty());
     }

@@ -22,6 +22,8 @@ use broker_core::{Timestamp, dead_letter};
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::outbox::MessageView;
+use crate::route_cache::is_same_name;
+use crate::routing_key::RoutingKey;
 use crate::standing::{COUNTED_BYTES, Counted, Standing};
 
 /// Version octet every batch begins with.
@@ -45,6 +47,9 @@ const BLOB_DEAD_LETTERED: u8 = 1;
 const BLOB_HAS_BCC: u8 = 2;
 /// A dead-letter key has taken the place of all its keys: the copies in its headers are history.
 const BLOB_KEYS_REPLACED: u8 = 4;
+/// The routing key is stored as its bytes. Without this flag, which release 0.1.0 neither writes nor
+/// looks at, it is escaped (see `routing_key`).
+const BLOB_RAW_KEY: u8 = 8;
 
 /// What a queue must know of a message without reading it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,7 +68,7 @@ pub(crate) struct EntryMeta {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewMessage<'a> {
     pub(crate) exchange: &'a str,
-    pub(crate) routing_key: &'a str,
+    pub(crate) routing_key: RoutingKey<'a>,
     pub(crate) properties: &'a [u8],
     pub(crate) body: &'a [u8],
     pub(crate) dead_lettered: bool,
@@ -77,7 +82,7 @@ impl NewMessage<'_> {
     /// Nothing, for nobody.
     pub(crate) const EMPTY: NewMessage<'static> = NewMessage {
         exchange: "",
-        routing_key: "",
+        routing_key: RoutingKey::new(b""),
         properties: &[0, 0],
         body: &[],
         dead_lettered: false,
@@ -95,7 +100,7 @@ impl NewMessage<'_> {
         1 + 1
             + self.exchange.len()
             + 1
-            + self.routing_key.len()
+            + self.routing_key.stored.len()
             + 4
             + self.properties.len()
             + self.body.len()
@@ -115,9 +120,12 @@ pub(crate) fn put_blob(out: &mut Vec<u8>, message: &NewMessage<'_>) {
     if message.keys_replaced {
         flags |= BLOB_KEYS_REPLACED;
     }
+    if !message.routing_key.is_escaped {
+        flags |= BLOB_RAW_KEY;
+    }
     out.push(flags);
-    put_short(out, message.exchange);
-    put_short(out, message.routing_key);
+    put_short(out, message.exchange.as_bytes());
+    put_short(out, message.routing_key.stored);
     put_properties(out, message.properties);
     out.extend_from_slice(message.body);
 }
@@ -129,8 +137,8 @@ fn put_properties(out: &mut Vec<u8>, properties: &[u8]) {
 }
 
 /// Names are at most 255 bytes by the wire format; a longer one is cut rather than corrupting the record.
-fn put_short(out: &mut Vec<u8>, text: &str) {
-    let bytes = &text.as_bytes()[..text.len().min(255)];
+fn put_short(out: &mut Vec<u8>, name: &[u8]) {
+    let bytes = &name[..name.len().min(255)];
     out.push(bytes.len() as u8);
     if !bytes.is_empty() {
         out.extend_from_slice(bytes);
@@ -432,7 +440,7 @@ pub(crate) struct Blob<'a> {
     pub(crate) has_bcc: bool,
     pub(crate) keys_replaced: bool,
     pub(crate) exchange: &'a str,
-    pub(crate) routing_key: &'a str,
+    pub(crate) routing_key: RoutingKey<'a>,
     pub(crate) properties: &'a [u8],
     pub(crate) body: &'a [u8],
 }
@@ -440,15 +448,23 @@ pub(crate) struct Blob<'a> {
 impl<'a> Blob<'a> {
     /// Finds the parts; `None` when the bytes are no blob.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
-        Self::parse_expecting(bytes, ("", ""))
+        Self::parse_expecting(bytes, ("", b""))
     }
 
-    /// As `parse`, and sooner if exchange and routing key are these, which are text already.
+    /// As `parse`, but an exchange or stored key that equals one of `names` is given as that very slice.
     #[inline(always)]
-    pub(crate) fn parse_expecting(bytes: &'a [u8], names: (&'a str, &'a str)) -> Option<Self> {
+    pub(crate) fn parse_expecting(bytes: &'a [u8], names: (&'a str, &'a [u8])) -> Option<Self> {
         let (&flags, rest) = bytes.split_first()?;
         let (exchange, rest) = short(rest, names.0)?;
-        let (routing_key, rest) = short(rest, names.1)?;
+        let (key, rest) = short_bytes(rest)?;
+        let routing_key = RoutingKey {
+            stored: if is_same_name(key, names.1) {
+                names.1
+            } else {
+                key
+            },
+            is_escaped: flags & BLOB_RAW_KEY == 0,
+        };
         let (len, rest) = rest.split_first_chunk::<4>()?;
         let (properties, body) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
         let dead_lettered = flags & BLOB_DEAD_LETTERED != 0;
@@ -576,7 +592,7 @@ mod tests {
 
     const MESSAGE: NewMessage<'_> = NewMessage {
         exchange: "orders",
-        routing_key: "eu.new",
+        routing_key: RoutingKey::new(b"eu.new"),
         properties: &[0x10, 0, 2],
         body: b"hello",
         dead_lettered: true,
@@ -673,7 +689,8 @@ mod tests {
         assert_eq!(MESSAGE.lengths(), Lengths { properties, body });
         let blob = Blob::parse(blob).unwrap();
         assert!(blob.dead_lettered);
-        assert_eq!((blob.exchange, blob.routing_key), ("orders", "eu.new"));
+        assert_eq!(blob.exchange, "orders");
+        assert_eq!(blob.routing_key.bytes(), &b"eu.new"[..]);
         assert_eq!(
             (blob.properties, blob.body),
             (&[0x10, 0, 2][..], &b"hello"[..])
@@ -713,6 +730,31 @@ mod tests {
             let whole = commands.take_while(Result::is_ok).count();
             assert!(whole < 5, "a cut at {len} still read five commands");
         }
+    }
+
+    #[test]
+    fn a_routing_key_is_stored_as_its_bytes() {
+        for key in [&[0xFF; 255][..], "caf\u{F7E9}".as_bytes()] {
+            let message = NewMessage {
+                routing_key: RoutingKey::new(key),
+                ..NewMessage::EMPTY
+            };
+            let mut bytes = Vec::new();
+            put_blob(&mut bytes, &message);
+            assert_eq!(bytes.len(), message.blob_len());
+            assert_eq!(&bytes[3..][..key.len()], key);
+            assert_eq!(Blob::parse(&bytes).unwrap().routing_key.bytes(), key);
+        }
+    }
+
+    #[test]
+    fn a_key_that_the_first_release_escaped_is_read_and_stored_again_unchanged() {
+        let old = b"\x00\x01x\x06caf\xef\x9f\xa9\x02\x00\x00\x00\x00\x00body";
+        let blob = Blob::parse(old).unwrap();
+        assert_eq!(blob.routing_key.bytes(), &b"caf\xe9"[..]);
+        let mut again = Vec::new();
+        put_blob(&mut again, &blob.again());
+        assert_eq!(again, old);
     }
 
     #[test]

@@ -37,6 +37,7 @@ mod translation;
 mod up_to_date;
 mod validation;
 mod wire;
+mod wire_key;
 mod withheld;
 
 pub(crate) use self::settled::LastSettles;

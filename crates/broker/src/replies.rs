@@ -6,11 +6,14 @@
 
 use std::sync::Arc;
 
+use amqp::Properties;
+use broker_core::router::REPLY_PREFIX;
 use broker_core::{ConsumerTag, QueueName};
 use bytes::Bytes;
 use cluster::NodeId;
 use dashmap::DashMap;
 
+use crate::deliver::without_blind_copies;
 use crate::firehose::{self, TraceCopy};
 use crate::holder::Holder;
 use crate::node::Node;
@@ -20,9 +23,6 @@ use crate::server_name;
 
 /// The pseudo-queue that requesters consume from, and write into `reply_to`.
 pub(crate) const REPLY_QUEUE: &str = "amq.rabbitmq.reply-to";
-
-/// What the generated names begin with.
-const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// Requesters by the name that replies are published to. Bounded by one entry a channel.
 #[derive(Default)]
@@ -82,17 +82,27 @@ impl Replies {
         self.requesters.contains_key(name) || home_of(node, name).is_some()
     }
 
-    /// Hands a reply to its requester, on whichever node, if that is still there.
-    pub(crate) fn deliver(&self, node: &Node, reply: &NewMessage<'_>) {
-        match home_of(node, reply.routing_key) {
-            Some(home) => node.forward_reply(home, reply),
-            None => self.deliver_here(node, reply),
+    /// Hands a reply to the requesters of these names that are still there, on whichever node.
+    pub(crate) fn deliver(&self, node: &Node, names: &[QueueName], message: &NewMessage<'_>) {
+        let shown = match message.has_bcc {
+            true => without_blind_copies(Properties::trusted(message.properties)),
+            false => None,
+        };
+        let reply = NewMessage {
+            properties: shown.as_deref().unwrap_or(message.properties),
+            ..*message
+        };
+        for name in names.iter().map(QueueName::as_str) {
+            match home_of(node, name) {
+                Some(home) => node.forward_reply(home, name, &reply),
+                None => self.deliver_here(node, name, &reply),
+            }
         }
     }
 
-    /// Hands a reply to its requester on this node.
-    pub(crate) fn deliver_here(&self, node: &Node, reply: &NewMessage<'_>) {
-        let Some((holder, consumer_tag)) = self.requester(reply.routing_key) else {
+    /// Hands a reply to the requester of this name on this node.
+    pub(crate) fn deliver_here(&self, node: &Node, name: &str, reply: &NewMessage<'_>) {
+        let Some((holder, consumer_tag)) = self.requester(name) else {
             return;
         };
         let owner = Bytes::copy_from_slice(reply.body);
@@ -117,8 +127,7 @@ impl Replies {
         options.outbox.push(holder.number, &[deliver]);
         drop(deliveries);
         if node.firehose.runs_in(&options.vhost) {
-            let queue = reply.routing_key;
-            let copy = TraceCopy::delivered(node, &holder, &message, queue, false);
+            let copy = TraceCopy::delivered(node, &holder, &message, name, false);
             firehose::publish(node, &options.vhost, copy);
         }
     }

@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use broker_core::VhostName;
 use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use broker_core::router::Routed;
 use broker_core::settings::{Overflow, QueueKind};
 use broker_core::time::Millis;
+use broker_core::{QueueName, VhostName};
 use smallvec::SmallVec;
 
 use crate::clock;
@@ -36,6 +36,8 @@ pub(crate) struct Route {
     grouped: SmallVec<[Arc<Queue>; 2]>,
     /// Stores of delayed exchanges, and for how many milliseconds the message stays there.
     delays: SmallVec<[(Arc<Route>, u64); 1]>,
+    /// Addresses of direct replies. They give no verdict, and [`Route::send`] leaves them out.
+    replies: Vec<QueueName>,
     /// The counters of the exchange that it begins at.
     exchange: Option<Arc<ExchangeTraffic>>,
 }
@@ -62,6 +64,9 @@ impl Route {
         if !routed.delays.is_empty() {
             route.delays = delays(node, vhost, routed);
         }
+        if !routed.replies.is_empty() {
+            route.replies.clone_from(&routed.replies);
+        }
         route
     }
 
@@ -69,6 +74,44 @@ impl Route {
     pub(crate) fn with_delays_of(self, other: &Route) -> Self {
         let delays = other.delays.clone();
         Self { delays, ..self }
+    }
+
+    /// The route with the direct replies of another one.
+    pub(crate) fn with_replies_of(self, other: &Route) -> Self {
+        let replies = other.replies.clone();
+        Self { replies, ..self }
+    }
+
+    /// Whether the message is a direct reply, whatever queues get it as well.
+    pub(crate) fn has_replies(&self) -> bool {
+        !self.replies.is_empty()
+    }
+
+    /// The memory that its direct reply addresses take.
+    pub(crate) fn reply_bytes(&self) -> usize {
+        let bytes = |name: &QueueName| 2 * size_of::<QueueName>() + name.as_str().len();
+        self.replies.iter().map(bytes).sum()
+    }
+
+    /// Hands the message to the clients that wait for it as a direct reply.
+    #[inline]
+    pub(crate) fn send_replies(&self, node: &Node, message: &NewMessage<'_>) {
+        if self.has_replies() {
+            node.replies.deliver(node, &self.replies, message);
+        }
+    }
+
+    /// As [`Route::send_replies`], unless an earlier attempt has sent them.
+    pub(crate) fn send_replies_once(
+        &self,
+        node: &Node,
+        message: &NewMessage<'_>,
+        progress: &mut Progress,
+    ) {
+        if !progress.replied {
+            self.send_replies(node, message);
+            progress.replied = self.has_replies();
+        }
     }
 
     /// The route as of publishes to an exchange that counts them.
@@ -134,12 +177,16 @@ impl Route {
         parts.into_iter().map(Arc::new).collect()
     }
 
-    /// The names of the queues that a message goes to, also of those that live elsewhere.
+    /// The names of the queues that a message goes to, also of those that live elsewhere, and its
+    /// direct reply addresses.
     pub(crate) fn queue_names(&self, node: &Node) -> Vec<String> {
         let grouped = self.groups.iter().flat_map(|(_, queues)| queues);
         let grouped = grouped.filter_map(|id| node.queue(QueueId(*id)));
         let queues = self.inline.iter().cloned().chain(grouped);
-        queues.map(|queue| queue.name.as_str().to_owned()).collect()
+        let names = queues.map(|queue| queue.name.as_str().to_owned());
+        names
+            .chain(self.replies.iter().map(QueueName::to_string))
+            .collect()
     }
 
     /// Whether a publish of so many bytes may pass without asking the gates of its queues.
@@ -169,6 +216,7 @@ impl Route {
         }
     }
 
+    /// Whether nothing stores the message. It may still be a direct reply.
     pub(crate) fn is_empty(&self) -> bool {
         self.inline.is_empty() && self.groups.is_empty() && self.delays.is_empty()
     }
@@ -176,7 +224,9 @@ impl Route {
     /// The group and its queues, if a message goes nowhere else.
     pub(crate) fn sole_group(&self) -> Option<(u32, &[u64])> {
         match &self.groups[..] {
-            [(group, queues)] if self.inline.is_empty() && self.delays.is_empty() => {
+            [(group, queues)]
+                if self.inline.is_empty() && self.delays.is_empty() && !self.has_replies() =>
+            {
                 Some((*group, queues))
             }
             _ => None,

@@ -15,11 +15,13 @@ use crate::node::Node;
 use crate::observe::exchange::ExchangeTraffic;
 use crate::route::Route;
 
+type RoutesByKey = HashMap<Box<[u8]>, Arc<Route>>;
+
 /// Exchange and key are chosen by clients: std's hasher withstands floods.
 #[derive(Default)]
 pub(crate) struct RouteCache {
     version: u64,
-    by_exchange: HashMap<Box<str>, HashMap<Box<str>, Arc<Route>>>,
+    by_exchange: HashMap<Box<str>, RoutesByKey>,
     count: usize,
     /// The last one that was found in the table or put there.
     last: Option<Arc<Route>>,
@@ -37,7 +39,7 @@ impl RouteCache {
         node: &Node,
         vhost: &VhostName,
         exchange: &str,
-        routing_key: &str,
+        routing_key: &[u8],
         properties: Properties<'_>,
     ) -> Result<Arc<Route>, Refusal> {
         self.forget_if_outdated(node);
@@ -51,7 +53,7 @@ impl RouteCache {
             Ok(keys) => keys,
             Err(fault) => {
                 // A fault of the exchange is told first.
-                let request = RouteRequest::publish(exchange, routing_key.as_bytes(), &message);
+                let request = RouteRequest::publish(exchange, routing_key, &message);
                 self.find(node, vhost, &request)?;
                 return Err(fault);
             }
@@ -65,7 +67,7 @@ impl RouteCache {
         let request = RouteRequest {
             extra_keys: &extra_keys,
             seed: rand::random(),
-            ..RouteRequest::publish(exchange, routing_key.as_bytes(), &message)
+            ..RouteRequest::publish(exchange, routing_key, &message)
         };
         let route = self.find(node, vhost, &request)?;
         // A queue is in the metadata a moment before it lives, and no new version tells of that.
@@ -106,7 +108,7 @@ impl RouteCache {
     /// The counters of an exchange; those of the last one are at hand.
     fn counters(&mut self, node: &Node, vhost: &VhostName, exchange: &str) -> Arc<ExchangeTraffic> {
         if let Some((last, counters)) = &self.last_counters
-            && is_same_name(last, exchange)
+            && is_same_name(&**last, exchange)
         {
             return counters.clone();
         }
@@ -130,13 +132,13 @@ impl RouteCache {
         self.last_counters = None;
     }
 
-    fn cached(&mut self, exchange: &str, routing_key: &str) -> Option<Arc<Route>> {
+    fn cached(&mut self, exchange: &str, routing_key: &[u8]) -> Option<Arc<Route>> {
         let route = self.by_exchange.get(exchange)?.get(routing_key)?.clone();
         self.last = Some(route.clone());
         Some(route)
     }
 
-    fn remember(&mut self, exchange: &str, routing_key: &str, route: &Arc<Route>) {
+    fn remember(&mut self, exchange: &str, routing_key: &[u8], route: &Arc<Route>) {
         if self.count >= ROUTES_CACHED_MAX {
             self.clear();
         }
@@ -150,6 +152,8 @@ impl RouteCache {
 /// Whether two names are the same, where one of them is often the default exchange's. An empty name of
 /// ours has no memory: the C library's comparison of no bytes reads there with a masked instruction on
 /// processors that have one, and being kept from faulting costs those hundreds of cycles.
-pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
+#[inline]
+pub(crate) fn is_same_name(one: impl AsRef<[u8]>, other: impl AsRef<[u8]>) -> bool {
+    let (one, other) = (one.as_ref(), other.as_ref());
     one.len() == other.len() && (one.is_empty() || one == other)
 }

@@ -160,7 +160,7 @@ async fn publish(broker: Broker, size: usize, stop: Arc<AtomicBool>) -> u64 {
             let key = name(published as usize * 7 % size);
             let message = Publish {
                 exchange: "",
-                routing_key: &key,
+                routing_key: key.as_bytes(),
                 mandatory: false,
                 immediate: false,
                 properties: &properties,

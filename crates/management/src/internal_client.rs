@@ -32,7 +32,7 @@ pub(crate) struct InternalClient {
 /// A message to be published.
 pub(crate) struct Copy {
     pub(crate) exchange: String,
-    pub(crate) routing_key: String,
+    pub(crate) routing_key: Vec<u8>,
     pub(crate) properties: Vec<u8>,
     pub(crate) body: Vec<u8>,
 }
@@ -157,7 +157,7 @@ impl InternalClient {
         properties: &[u8],
         body: &[u8],
     ) -> Result<bool> {
-        let publish = mandatory(exchange, routing_key, properties, body);
+        let publish = mandatory(exchange, routing_key.as_bytes(), properties, body);
         let (tag, returned) = self.begin(|channel| channel.publish(publish))?;
         self.channel.end_turn();
         self.confirmed().await?;
@@ -291,7 +291,7 @@ impl Verdicts {
 /// A publish that comes back when it has no route.
 fn mandatory<'a>(
     exchange: &'a str,
-    routing_key: &'a str,
+    routing_key: &'a [u8],
     properties: &'a [u8],
     body: &'a [u8],
 ) -> Publish<'a> {

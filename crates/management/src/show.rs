@@ -56,11 +56,17 @@ fn field(value: &amqp::Value) -> Value {
         amqp::Value::Table(inner) => table(inner),
         amqp::Value::Array(elements) => elements.iter().map(field).collect(),
         other => match other.as_bytes().filter(|octets| !is_text(octets)) {
-            Some(octets) => {
-                format!("Not UTF-8, base64 is: {}", BASE64_STANDARD.encode(octets)).into()
-            }
+            Some(octets) => text(octets).into(),
             None => json(&Term::from(other)),
         },
+    }
+}
+
+/// Bytes as they are if they are UTF-8, and otherwise as base64 behind a note that says so.
+pub(crate) fn text(bytes: &[u8]) -> String {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => text.to_owned(),
+        Err(_) => format!("Not UTF-8, base64 is: {}", BASE64_STANDARD.encode(bytes)),
     }
 }
 

@@ -10,6 +10,7 @@ mod publish;
 mod recover;
 mod reply_to;
 mod requeue;
+mod routing_keys;
 
 use integration_tests::{Channel, QueueSpec, Trial};
 

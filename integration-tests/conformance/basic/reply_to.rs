@@ -2,7 +2,8 @@
 
 use integration_tests::request::{basic_consume, basic_get};
 use integration_tests::{
-    Channel, Close, ConsumerSpec, Delivery, Properties, Publication, QueueSpec, Trial, conformance,
+    Channel, Close, ConsumerSpec, Delivery, Properties, Publication, QueueSpec, Trial, Value,
+    conformance,
 };
 
 /// The name that asks for direct replies.
@@ -147,5 +148,62 @@ fn a_reply_name_is_no_queue_to_take_from() {
             "NOT_IMPLEMENTED - basic.get not supported by volatile queue '{reply_to}' in vhost '/'"
         );
         assert_eq!(close, Close::connection(540, text, "basic.get"));
+    });
+}
+
+// rabbitmq: a reply is routed like any message.
+#[test]
+fn a_reply_reaches_its_requester_once_and_the_queues_of_its_copies() {
+    conformance(|trial| {
+        let (requester, responder, request) = request(trial);
+        let address = request.properties.reply_to.expect("A reply address.");
+        let queues = ["open", "blind"].map(|stem| trial.queue(stem));
+        for queue in &queues {
+            responder.declare(&QueueSpec::durable(queue));
+        }
+        let [open, blind] = &queues;
+        // The address as the key, as a copy, and as both.
+        for (key, copy) in [(&address, open), (open, &address)] {
+            let properties = Properties::persistent()
+                .header("CC", vec![Value::from(copy)])
+                .header("BCC", vec![Value::from(blind), Value::from(&address)]);
+            let reply = Publication::to_queue(key, "answer").with(properties);
+            assert!(responder.publish_confirmed(&reply));
+            let reply = requester.expect_delivery();
+            assert_eq!(&reply.routing_key, key);
+            assert_eq!(
+                reply.properties.get("CC"),
+                Some(&Value::Array(vec![copy.into()]))
+            );
+            assert_eq!(reply.properties.get("BCC"), None);
+            for queue in &queues {
+                assert_eq!(responder.take_all(queue), ["answer"]);
+            }
+        }
+        responder.publish(&Publication::to_queue(&address, "last"));
+        assert_eq!(requester.expect_delivery().text(), "last");
+    });
+}
+
+// rabbitmq: a reply that waits in a delay queue
+#[test]
+fn a_dead_letter_reaches_a_reply_address() {
+    conformance(|trial| {
+        let (requester, responder, request) = request(trial);
+        let address = request.properties.reply_to.expect("A reply address.");
+        for spec in [
+            QueueSpec::durable(&trial.queue("wait")),
+            QueueSpec::quorum(&trial.queue("wait-safely"))
+                .argument("x-dead-letter-strategy", "at-least-once")
+                .argument("x-overflow", "reject-publish"),
+        ] {
+            let spec = spec
+                .argument("x-message-ttl", 10)
+                .argument("x-dead-letter-exchange", "")
+                .argument("x-dead-letter-routing-key", &address);
+            let queue = responder.declare(&spec).name;
+            responder.put_all(&queue, [&queue]);
+            assert_eq!(requester.expect_delivery().text(), queue);
+        }
     });
 }

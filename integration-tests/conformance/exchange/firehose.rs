@@ -265,3 +265,16 @@ fn nothing_is_told_once_tracing_is_off() {
         http.ok("DELETE", &path, None);
     });
 }
+
+#[test]
+fn a_binary_routing_key_is_traced_as_its_bytes() {
+    traced("a_binary_routing_key_is_traced", |scene| {
+        let publication = Publication::new("amq.direct", "", "m");
+        scene
+            .client
+            .channel(1)
+            .publish_with_key(&publication, b"\xfe");
+        let keys = Value::Array(vec![Value::Text(vec![0xFE])]);
+        assert_eq!(scene.copy().1.get("routing_keys"), Some(&keys));
+    });
+}

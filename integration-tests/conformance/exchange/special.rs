@@ -1,7 +1,7 @@
 //! The exchange types beyond AMQP's own four.
 
 use integration_tests::connection::PATIENCE;
-use integration_tests::request::{exchange_declare, queue_bind};
+use integration_tests::request::{exchange_bind, exchange_declare, queue_bind};
 use integration_tests::trial::is_foreign;
 use integration_tests::{
     Channel, Close, ExchangeSpec, Method, Properties, Publication, QueueSpec, Table, Trial, Value,
@@ -360,5 +360,30 @@ fn a_recent_history_exchange_keeps_what_was_committed_only() {
         watcher.bind(&late, &exchange, "");
         watcher.expect_ready(&late, 1);
         assert_eq!(watcher.take_all(&late), ["kept"]);
+    });
+}
+
+// rabbitmq: x-recent-history replays to an exchange, which routes by its own rules.
+#[test]
+fn a_recent_history_exchange_replays_through_an_exchange_binding() {
+    conformance(|trial| {
+        let keeps = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 3);
+        let Some((channel, source)) = plugin(trial, "x-recent-history", keeps) else {
+            return;
+        };
+        let early = queue(trial, &channel, "early");
+        channel.bind(&early, &source, "");
+        for key in ["eu.1", "eu.2", "us.3", "eu.4"] {
+            send(&channel, &source, key);
+        }
+        let (_, destination) = exchange(trial, "topic");
+        let late = queue(trial, &channel, "late");
+        channel.bind(&late, &destination, "eu.*");
+        channel.call(&exchange_bind(&destination, &source, ""));
+        channel.expect_ready(&late, 2);
+        let mut texts = channel.take_all(&late);
+        texts.sort_unstable();
+        assert_eq!(texts, ["eu.2", "eu.4"]);
+        assert_eq!(channel.ready(&early), 4);
     });
 }

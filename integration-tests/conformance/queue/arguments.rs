@@ -243,3 +243,29 @@ fn a_dead_letter_exchange_that_is_no_text_is_told_first() {
         assert!(close.text.starts_with(start), "{close:?}");
     });
 }
+
+// Spring AMQP declares its anonymous queues with this argument.
+#[test]
+fn the_master_locator_is_the_older_name_of_the_leader_locator() {
+    conformance(|trial| {
+        let (channel, name) = (trial.channel(), trial.queue("anonymous"));
+        let with = |argument, word| {
+            QueueSpec::transient(&name)
+                .exclusive()
+                .auto_delete()
+                .argument(argument, word)
+        };
+        channel.declare(&with("x-queue-master-locator", "client-local"));
+        channel.put_all(&name, ["a"]);
+        for argument in ["x-queue-master-locator", "x-queue-leader-locator"] {
+            assert_eq!(channel.declare(&with(argument, "client-local")).ready, 1);
+        }
+        let close = channel.refused(&queue_declare(&with("x-queue-master-locator", "random")));
+        assert!(
+            close
+                .text
+                .contains("inequivalent arg 'x-queue-master-locator'"),
+            "{close:?}"
+        );
+    });
+}

@@ -20,17 +20,17 @@ fn header(size: u64) -> Vec<u8> {
     header_payload(60, 0, size, &[0, 0])
 }
 
-fn call() -> BasicPublish<&'static str> {
+fn call() -> BasicPublish<&'static [u8]> {
     BasicPublish {
-        exchange: "x",
-        routing_key: "key",
+        exchange: b"x",
+        routing_key: b"key",
         mandatory: true,
         immediate: false,
     }
 }
 
 fn begun() -> Assembly {
-    Assembly::AwaitHeader(PublishCall::from(&call()))
+    Assembly::AwaitHeader(PublishCall::new("x", &call()))
 }
 
 fn more(step: Result<Step, ProtocolFault>) -> Assembly {
@@ -80,7 +80,7 @@ fn a_body_in_pieces_is_put_together() {
     let content = complete(assembly.body(b"def", SIZE_MAX));
     assert_eq!(content.body, b"abcdef");
     assert_eq!(content.properties, [0, 0]);
-    assert_eq!(content.call, PublishCall::from(&call()));
+    assert_eq!(content.call, PublishCall::new("x", &call()));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Class basic without the methods that come with every message.
 
 use amqp::protocol::basic::{self, AMQPMethod as Basic};
-use amqp::{BasicGetOk, Table, octets_of};
+use amqp::{BasicGetOk, Table};
 use broker::Consume;
 use broker_core::{ConsumerTag, Refusal};
 
@@ -97,7 +97,7 @@ async fn get(on: &mut Call<'_>, call: &basic::Get) -> Outcome {
             delivery_tag: message.delivery_tag,
             redelivered: message.redelivered,
             exchange: view.exchange.as_bytes(),
-            routing_key: &octets_of(view.routing_key),
+            routing_key: &view.routing_key.bytes(),
             message_count: message.message_count,
         };
         on.outbox.get_ok(on.number, &get_ok, &view);

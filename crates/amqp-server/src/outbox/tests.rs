@@ -41,7 +41,7 @@ fn frames(bytes: &[u8]) -> Vec<Frame<'_>> {
 fn deliver<'a>(delivery_tag: u64, owner: &'a Bytes, body: &'a [u8]) -> Outgoing<'a> {
     let message = MessageView {
         exchange: "x",
-        routing_key: "key",
+        routing_key: broker::RoutingKey::new(b"key"),
         properties: &[0, 0],
         body,
         owner,
@@ -113,7 +113,7 @@ fn a_return_carries_the_bare_name() {
     let body = Bytes::from_static(b"b");
     let message = MessageView {
         exchange: "x",
-        routing_key: "key",
+        routing_key: broker::RoutingKey::new(b"key"),
         properties: &[0, 0],
         body: &body,
         owner: &body,
@@ -194,7 +194,7 @@ fn deliveries_in_a_row_are_the_bytes_that_each_would_be_by_itself() {
             redelivered: bit(1) == 1,
             message: MessageView {
                 exchange: names[bit(2)],
-                routing_key: names[bit(3)],
+                routing_key: broker::RoutingKey::new(names[bit(3)].as_bytes()),
                 properties: [&[0, 0][..], &[0x10, 0, 2]][number % 2],
                 body: &owner[..[5, 0, 9, 9, 70, 1, owner.len()][number % 7]],
                 owner: &owner,

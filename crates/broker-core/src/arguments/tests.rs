@@ -293,17 +293,15 @@ fn arguments_of_streams_are_nobodys() {
 }
 
 #[test]
-fn the_retired_locator_is_refused_in_two_ways() {
-    assert_eq!(
-        declare(
-            "classic",
-            vec![("x-queue-master-locator", "min-masters".into())]
-        ),
-        Err(
-            "Feature `queue_master_locator` is deprecated.\nBy default, this feature is not \
-             permitted anymore."
-                .into()
-        )
+fn the_older_name_of_the_locator_is_for_classic_queues() {
+    for word in ["client-local", "min-masters", "random"] {
+        takes("classic", "x-queue-master-locator", word);
+    }
+    refuses(
+        "classic",
+        "x-queue-master-locator",
+        "north",
+        "invalid_queue_locator_arg",
     );
     has_not("quorum", "x-queue-master-locator", "min-masters");
 }

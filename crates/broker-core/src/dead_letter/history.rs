@@ -34,7 +34,7 @@ pub struct Death<'a> {
     /// The exchange that it was published to before.
     pub exchange: &'a str,
     /// The key that it was published with before.
-    pub routing_key: &'a str,
+    pub routing_key: &'a [u8],
     /// Whether the carbon copies in its headers were keys of it as well: not after a dead-letter
     /// key has replaced them.
     pub copies_count: bool,
@@ -165,7 +165,7 @@ fn take_event(headers: &mut Table, death: &Death<'_>, expiration: Option<&[u8]>)
             Value::LongString(expiration.to_vec().into()),
         );
     }
-    let keys = std::iter::once(Value::from(death.routing_key)).chain(copies);
+    let keys = std::iter::once(Value::LongString(death.routing_key.into())).chain(copies);
     event.insert("count", Value::I64(1));
     event.insert("reason", death.reason.name());
     event.insert("queue", death.queue);
@@ -230,7 +230,7 @@ mod tests {
             reason,
             at: Timestamp(second * 1000),
             exchange: "work",
-            routing_key: "key",
+            routing_key: b"key",
             copies_count: true,
             past: None,
         }

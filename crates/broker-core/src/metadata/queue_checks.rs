@@ -6,7 +6,8 @@ use amqp::{Table, Value};
 use super::change::{QueueDeclaration, QueueDeletion};
 use super::record::{QueueId, QueueRecord};
 use crate::arguments::{
-    QUEUE_TYPE, compare_flag, compare_value, compared_arguments, is_same_argument,
+    QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR, QUEUE_TYPE, compare_flag, compare_value,
+    compared_arguments, is_same_argument, locator,
 };
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
@@ -82,7 +83,11 @@ pub(super) fn check_equivalence(
         current.auto_delete,
         resource,
     )?;
+    let has_same_locator = is_same(locator(&received), locator(&current.arguments));
     for key in compared_arguments(current.kind) {
+        if has_same_locator && matches!(key, QUEUE_LEADER_LOCATOR | QUEUE_MASTER_LOCATOR) {
+            continue;
+        }
         let (received, current) = (received.get(key), current.arguments.get(key));
         if key == QUEUE_TYPE && is_same(received, current) {
             continue;

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use amqp::Table;
+use amqp::{Table, Value};
 use serde::{Deserialize, Serialize};
 
+use crate::arguments::DEAD_LETTER_ROUTING_KEY;
 use crate::exchange::ExchangeKind;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::pattern::Pattern;
@@ -86,6 +87,16 @@ pub struct QueueRecord {
 }
 
 impl QueueRecord {
+    /// The key that replaces those of its dead letters: the argument, which is any bytes, or else
+    /// the policy's.
+    pub fn dead_letter_routing_key(&self) -> Option<&[u8]> {
+        let setting = self.settings.dead_letter_routing_key.as_deref()?;
+        let argument = self.arguments.get(DEAD_LETTER_ROUTING_KEY);
+        argument
+            .and_then(Value::as_bytes)
+            .or(Some(setting.as_bytes()))
+    }
+
     /// Whether the queue may be used from this connection. `None` is an operator's door.
     pub fn is_open_to(&self, connection: Option<ConnectionId>) -> bool {
         self.exclusive_owner.is_none() || self.exclusive_owner == connection

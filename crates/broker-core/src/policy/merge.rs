@@ -159,7 +159,7 @@ impl Merge<'_> {
             dead_letter_exchange: self
                 .text("dead-letter-exchange")
                 .map(|name| ExchangeName::new(&*name)),
-            dead_letter_routing_key: self.text("dead-letter-routing-key"),
+            dead_letter_routing_key: self.dead_letter_routing_key(),
             dead_letter_strategy: self
                 .word("dead-letter-strategy", DeadLetterStrategy::parse)
                 .filter(|_| self.kind == QueueKind::Quorum)
@@ -421,8 +421,26 @@ impl Merge<'_> {
         }
     }
 
+    /// An argument that is not UTF-8 wins over the policy too, and is only approximated here.
+    fn dead_letter_routing_key(&mut self) -> Option<Arc<str>> {
+        const KEY: &str = "dead-letter-routing-key";
+        let Some(bytes) = self.argument(KEY).and_then(Value::as_bytes) else {
+            return self.text(KEY);
+        };
+        let text: Arc<str> = String::from_utf8_lossy(bytes).into();
+        self.note(KEY, Term::text(&text), Origin::Argument);
+        Some(text)
+    }
+
     fn leader_locator(&mut self) -> LeaderLocator {
-        self.policy_word("queue-leader-locator", LeaderLocator::parse)
+        const KEY: &str = "queue-leader-locator";
+        self.policy_word(KEY, LeaderLocator::parse)
+            .or_else(|| {
+                let word = self.argument("queue-master-locator")?.as_str()?;
+                let (locator, shown) = (LeaderLocator::parse(word)?, Term::text(word));
+                self.note(KEY, shown, Origin::Argument);
+                Some(locator)
+            })
             .unwrap_or_default()
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct Precedent {
     /// Of the metadata that it was judged by; none if it stands for no other publish.
     version: Option<u64>,
     exchange: String,
-    routing_key: String,
+    routing_key: Vec<u8>,
     properties: Vec<u8>,
     pub(super) prepared: Prepared,
 }

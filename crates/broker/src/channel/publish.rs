@@ -3,7 +3,7 @@
 use std::ptr;
 use std::sync::Arc;
 
-use amqp::{Content, Properties, PropertiesBuilder};
+use amqp::{Content, Properties, PropertiesBuilder, SHORT_STRING_BYTES_MAX};
 use broker_core::channel::{ChannelMode, Verdict};
 use broker_core::metadata::QueueId;
 use broker_core::router::has_carbon_copies;
@@ -25,16 +25,17 @@ use crate::outbox::{MessageView, Outgoing};
 use crate::progress::Progress;
 use crate::queue::Queue;
 use crate::record::{EntryMeta, NewMessage, PutPublish};
-use crate::replies::{REPLY_QUEUE, ReplyName};
+use crate::replies::REPLY_QUEUE;
 use crate::route::Route;
+use crate::routing_key::RoutingKey;
 
 /// A message as a client publishes it.
 #[derive(Clone, Copy, Debug)]
 pub struct Publish<'a> {
     /// Target exchange; empty for the default one.
     pub exchange: &'a str,
-    /// Routing key.
-    pub routing_key: &'a str,
+    /// Routing key: any bytes, at most 255.
+    pub routing_key: &'a [u8],
     /// Return it when no queue takes it.
     pub mandatory: bool,
     /// Refused: not implemented.
@@ -62,7 +63,7 @@ impl Channel {
     pub fn check_announced(
         &mut self,
         exchange: &str,
-        routing_key: &str,
+        routing_key: &[u8],
         properties: &[u8],
         body_bytes: usize,
     ) -> Result<(), Refusal> {
@@ -196,15 +197,12 @@ impl Channel {
         let owner = bytes::Bytes::copy_from_slice(publish.body);
         let message = MessageView {
             exchange: publish.exchange,
-            routing_key: publish.routing_key,
+            routing_key: RoutingKey::new(publish.routing_key),
             properties: prepared.properties.as_deref().unwrap_or(publish.properties),
             body: &owner,
             owner: &owner,
         };
-        let queues = match prepared.past_queues {
-            Some(PastQueues::Reply) => vec![publish.routing_key.to_owned()],
-            _ => prepared.route.queue_names(&self.node),
-        };
+        let queues = prepared.route.queue_names(&self.node);
         let copy = TraceCopy::published(&self.node, &self.holder, &message, queues);
         firehose::publish(&self.node, &self.holder.session.options.vhost, copy);
     }
@@ -226,9 +224,8 @@ impl Channel {
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
         let door = Door::of(publish.exchange);
-        let is_reply = publish.exchange.is_empty()
-            && ReplyName::of(publish.routing_key) == Some(ReplyName::Requester);
-        let route = match is_reply || door.is_some() {
+        let escaped_key = self.check_key(publish.routing_key)?;
+        let route = match door.is_some() {
             true => Ok(Arc::default()),
             false => self.routes.route(
                 &self.node,
@@ -250,24 +247,44 @@ impl Channel {
         if let Some(claimed) = scan.user_id {
             self.access.check_user_id(&self.node, claimed)?;
         }
-        if is_reply {
-            return Ok(Prepared::past_queues(PastQueues::Reply));
-        }
         if let Some(door) = door {
             let taken = door.publish(&self.node, &self.holder, publish)?;
-            return Ok(Prepared::past_queues(PastQueues::Word { taken }));
+            return Ok(Prepared {
+                is_taken: taken,
+                ..Prepared::default()
+            });
         }
         Ok(Prepared {
             persistent: scan.delivery_mode == Some(2),
             priority: scan.priority,
             expiration,
             is_unsure: is_cut_off && !names_its_queue(publish, &route),
+            is_taken: route.has_replies(),
             route,
+            escaped_key,
             histories: self.routes.take_histories(),
             properties: wants_replies.then(|| self.with_reply_name(properties)),
             has_bcc: scan.has_headers && properties.header("BCC").is_some(),
-            past_queues: None,
         })
+    }
+
+    /// Refuses a key that cannot be stored. Returns its escaped form, if that is what is stored.
+    #[inline]
+    fn check_key(&self, key: &[u8]) -> Result<Option<Box<str>>, Refusal> {
+        // Only the HTTP API can send a longer one.
+        if key.len() > SHORT_STRING_BYTES_MAX {
+            return Err(Refusal::NameTooLong {
+                what: "routing key".into(),
+            });
+        }
+        match self.node.escaped_key(key) {
+            Some(escaped) if escaped.len() > SHORT_STRING_BYTES_MAX => {
+                Err(Refusal::UpgradeUnfinished {
+                    what: format!("a binary routing key of {} bytes", key.len()).into(),
+                })
+            }
+            escaped => Ok(escaped.map(String::into_boxed_str)),
+        }
     }
 
     /// Refuses a request for direct replies from a channel that does not take them.
@@ -312,23 +329,9 @@ impl Channel {
             return self.refuse_unsure(receipt);
         }
         self.remember(&message, &prepared.histories);
-        if matches!(prepared.past_queues, Some(PastQueues::Reply)) {
-            // It waits for nothing and nobody is told when its requester has gone.
-            let shown = message.has_bcc.then(|| {
-                let properties = Properties::trusted(message.properties);
-                deliver::without_blind_copies(properties)
-            });
-            let reply = NewMessage {
-                properties: shown
-                    .as_ref()
-                    .and_then(Option::as_deref)
-                    .unwrap_or(message.properties),
-                ..message
-            };
-            self.node.replies.deliver(&self.node, &reply);
-        }
         let route = &prepared.route;
-        let taken = prepared.is_taken();
+        route.send_replies(&self.node, &message);
+        let taken = prepared.is_taken;
         self.count(publish, route, taken);
         let returned = route.is_empty() && publish.mandatory && !taken;
         if returned {
@@ -458,7 +461,7 @@ impl Channel {
         let owner = bytes::Bytes::copy_from_slice(publish.body);
         let message = MessageView {
             exchange: publish.exchange,
-            routing_key: publish.routing_key,
+            routing_key: RoutingKey::new(publish.routing_key),
             properties: publish.properties,
             body: &owner,
             owner: &owner,
@@ -539,7 +542,8 @@ enum Unroutable {
 /// Whether a publish is for one queue by name, and has found it: no declaration or binding can add another.
 fn names_its_queue(publish: &Publish<'_>, route: &Route) -> bool {
     let properties = Properties::trusted(publish.properties);
-    publish.exchange.is_empty() && !route.is_empty() && !has_carbon_copies(properties)
+    let is_found = !route.is_empty() || route.has_replies();
+    publish.exchange.is_empty() && is_found && !has_carbon_copies(properties)
 }
 
 /// A publish that passed its checks.
@@ -557,27 +561,14 @@ pub(super) struct Prepared {
     has_bcc: bool,
     /// Whether changes that the node has missed might route it otherwise.
     is_unsure: bool,
-    /// A message that goes past all queues.
-    past_queues: Option<PastQueues>,
-}
-
-/// What becomes of a message that goes past all queues.
-#[derive(Clone, Copy)]
-enum PastQueues {
-    /// A direct reply: handed over when it is sent.
-    Reply,
-    /// A word to the broker, which was taken, or not, when it was checked.
-    Word { taken: bool },
+    /// Whether it counts as routed without a queue: a direct reply, or a message that a control
+    /// exchange accepted.
+    is_taken: bool,
+    /// The form in which the routing key is stored, if that is not the key itself.
+    escaped_key: Option<Box<str>>,
 }
 
 impl Prepared {
-    fn past_queues(what: PastQueues) -> Self {
-        Self {
-            past_queues: Some(what),
-            ..Self::default()
-        }
-    }
-
     /// Forgets queues that were deleted since its route was found.
     pub(super) fn forget_deleted(&mut self, node: &Node) {
         let is_live = |queue: &&Arc<Queue>| node.queue(queue.id).is_some();
@@ -585,7 +576,9 @@ impl Prepared {
             return;
         }
         let live = Route::of(self.route.queues().filter(is_live).cloned());
-        let live = live.with_delays_of(&self.route);
+        let live = live
+            .with_delays_of(&self.route)
+            .with_replies_of(&self.route);
         self.route = Arc::new(match self.route.exchange() {
             Some(exchange) => live.through_exchange(exchange.clone()),
             None => live,
@@ -600,10 +593,13 @@ impl Prepared {
             histories.clear();
         }
         progress.in_histories |= !histories.is_empty() && !self.is_unsure;
-        let routes = match self.route.is_empty() {
-            true => vec![self.route.clone()],
-            false => self.route.parts(node, progress),
-        };
+        let mut routes = self.route.parts(node, progress);
+        if self.route.is_empty() {
+            routes.push(self.route.clone());
+        } else if self.route.has_replies() && !progress.replied {
+            routes.push(Arc::new(Route::default().with_replies_of(&self.route)));
+            progress.replied = !self.is_unsure;
+        }
         let parts = routes.into_iter().map(|route| Self {
             route,
             histories: std::mem::take(&mut histories),
@@ -622,10 +618,15 @@ impl Prepared {
         let is_shared = previous.is_some_and(|previous| Arc::ptr_eq(&previous.route, &self.route));
         let route_bytes = match is_shared {
             true => 0,
-            false => size_of::<Route>() + self.route.queues().count() * 2 * size_of::<u64>(),
+            false => {
+                size_of::<Route>()
+                    + self.route.queues().count() * 2 * size_of::<u64>()
+                    + self.route.reply_bytes()
+            }
         };
         route_bytes
             + size_of_val(&self.histories[..])
+            + self.escaped_key.as_deref().map_or(0, str::len)
             + self.properties.as_ref().map_or(0, Vec::len)
     }
 
@@ -638,7 +639,7 @@ impl Prepared {
     fn message<'a>(&'a self, publish: &Publish<'a>) -> NewMessage<'a> {
         NewMessage {
             exchange: publish.exchange,
-            routing_key: publish.routing_key,
+            routing_key: RoutingKey::with_escaped(publish.routing_key, self.escaped_key.as_deref()),
             properties: self.properties.as_deref().unwrap_or(publish.properties),
             body: publish.body,
             dead_lettered: false,
@@ -653,15 +654,6 @@ impl Prepared {
         let is_plain =
             body_bytes <= RUN_BODY_BYTES_MAX && !self.is_unsure && self.histories.is_empty();
         (is_plain && self.route.is_free(node, body_bytes)).then_some(group)
-    }
-
-    /// Whether it counts as routed without a queue.
-    fn is_taken(&self) -> bool {
-        match self.past_queues {
-            None => false,
-            Some(PastQueues::Reply) => true,
-            Some(PastQueues::Word { taken }) => taken,
-        }
     }
 
     /// What queues must know of the message when it is sent at `now`.

@@ -14,7 +14,7 @@ use crate::origin::CommitReceipt;
 /// A publish that waits for the commit.
 pub(super) struct HeldPublish {
     exchange: String,
-    routing_key: String,
+    routing_key: Vec<u8>,
     mandatory: bool,
     property_bytes: usize,
     body_bytes: usize,

@@ -122,7 +122,7 @@ pub(crate) fn valid_batch() -> Vec<u8> {
         .build();
     let message = NewMessage {
         exchange: "orders",
-        routing_key: "eu.new",
+        routing_key: crate::RoutingKey::new(b"eu.new"),
         properties: &properties,
         body: b"body",
         dead_lettered: true,

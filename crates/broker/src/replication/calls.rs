@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::wire::{self, Answer, Call, Wire, WireFault, WireMessage};
+use crate::RoutingKey;
 use crate::bounds::REMOTE_CALL_MS_MAX;
 use crate::groups::{Commitment, ENDS_LOOK, LOCAL_LANE};
 use crate::holder::Holder;
@@ -159,20 +160,36 @@ impl Node {
     }
 
     /// Hands a direct reply to the node of its requester. Nobody is told about one that is lost.
-    pub(crate) fn forward_reply(&self, to: NodeId, reply: &NewMessage<'_>) {
+    pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
+        let links = self.replication.as_ref().map(|own| &own.links);
+        let takes_name = links.is_some_and(|links| links.has(to, Skill::Routing));
         let owner = Bytes::copy_from_slice(reply.body);
         let message = WireMessage::of(&MessageView {
             exchange: reply.exchange,
-            routing_key: reply.routing_key,
+            // An earlier release finds the requester by the key.
+            routing_key: match takes_name {
+                true => reply.routing_key,
+                false => RoutingKey::new(name.as_bytes()),
+            },
             properties: reply.properties,
             body: &owner,
             owner: &owner,
         });
-        self.say(to, &Wire::Reply { message });
+        let reply = match takes_name {
+            true => Wire::ReplyTo {
+                name: name.to_owned(),
+                message,
+            },
+            false => Wire::Reply { message },
+        };
+        self.say(to, &reply);
     }
 
     pub(super) fn heard_reply(&self, message: &WireMessage) {
-        self.replies.deliver_here(self, &message.published());
+        let reply = message.published();
+        if let Ok(name) = str::from_utf8(&reply.routing_key.bytes()) {
+            self.replies.deliver_here(self, name, &reply);
+        }
     }
 
     /// Asks whoever decides in the queue, and looks for it as long as nobody does. Answers who it was in the

@@ -9,6 +9,8 @@ use super::figures::Figures;
 use super::wire::{
     self, Answer, Attach, Call, Wire, WireCause, WireConsumer, WireMessage, WireSettlement,
 };
+use super::wire_key::WireKey;
+use crate::RoutingKey;
 use crate::backup::{Reply, Step};
 use crate::fuzz::records;
 use crate::tenants::elsewhere::Open;
@@ -28,13 +30,14 @@ pub fn run(input: &[u8]) -> bool {
         Wire::Publish { batch, .. } => return records::read_batch(batch),
         Wire::Deliver { message, .. }
         | Wire::Reply { message }
+        | Wire::ReplyTo { message, .. }
         | Wire::Answered {
             answer: Answer::Got { message, .. },
             ..
         } => {
             let loaded = message.loaded();
             let blob = loaded.blob().expect("a valid message can be stored");
-            assert_eq!(blob.routing_key, message.routing_key);
+            assert_eq!(blob.routing_key.bytes(), message.routing_key.key().bytes());
             assert_eq!(blob.body, &message.body[..]);
         }
         _ => {}
@@ -46,7 +49,7 @@ pub fn run(input: &[u8]) -> bool {
 pub fn seeds() -> Vec<Vec<u8>> {
     let message = || WireMessage {
         exchange: "orders".to_owned(),
-        routing_key: "eu.new".to_owned(),
+        routing_key: WireKey::of(RoutingKey::new(b"eu.new")),
         properties: Bytes::from_static(&[0x10, 0, 2]),
         body: Bytes::from_static(b"body"),
     };
@@ -93,6 +96,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
             message: message(),
         },
         Wire::Reply { message: message() },
+        Wire::ReplyTo {
+            name: "amq.rabbitmq.reply-to.a".to_owned(),
+            message: message(),
+        },
         Wire::Settle {
             queue: 2,
             holder: 1,

@@ -53,6 +53,21 @@ pub(crate) fn replace_cluster_id(data_dir: &Path, node: u64, id: UniqueId) -> st
     json_file::write(&data_dir.join(IDENTITY), &IdentityFile { node, identity })
 }
 
+impl Node {
+    /// Whether every node has [`Skill::Routing`]. A node that is down is assumed to have it once the
+    /// cluster has an id, because release 0.1.0 cannot join such a cluster.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        let Some(replication) = &self.replication else {
+            return true;
+        };
+        let links = &replication.links;
+        let has_id = replication.identity().cluster_id().is_some();
+        self.other_nodes()
+            .into_iter()
+            .all(|other| links.has(other, Skill::Routing) || (has_id && !links.is_up(other)))
+    }
+}
+
 impl Replication {
     pub(super) fn identity(&self) -> &Arc<NodeIdentity> {
         let identity = self.identity.get();

@@ -593,6 +593,9 @@ impl Node {
                 last_index,
             } => self.heard_how_far(from, asked_ms, last_index),
             Wire::Reply { message } => self.heard_reply(&message),
+            Wire::ReplyTo { name, message } => {
+                self.replies.deliver_here(self, &name, &message.published())
+            }
             Wire::Alarms { memory, disk } => self.heard_alarms(from, memory, disk),
             Wire::Maintenance { is_drained } => {
                 if let Some(replication) = &self.replication {

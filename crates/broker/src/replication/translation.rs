@@ -4,6 +4,7 @@ use broker_core::queue::{Consumer, DiscardCause, QueueFault, ReturnCause, Settle
 use bytes::Bytes;
 
 use super::wire::{WireCause, WireConsumer, WireFault, WireMessage, WireSettlement};
+use super::wire_key::WireKey;
 use crate::outbox::MessageView;
 
 impl From<&Consumer> for WireConsumer {
@@ -92,7 +93,7 @@ impl WireMessage {
     pub(super) fn of(view: &MessageView<'_>) -> Self {
         Self {
             exchange: view.exchange.to_owned(),
-            routing_key: view.routing_key.to_owned(),
+            routing_key: WireKey::of(view.routing_key),
             properties: Bytes::copy_from_slice(view.properties),
             body: Bytes::copy_from_slice(view.body),
         }
@@ -102,7 +103,7 @@ impl WireMessage {
     pub(super) fn published(&self) -> crate::record::NewMessage<'_> {
         crate::record::NewMessage {
             exchange: &self.exchange,
-            routing_key: &self.routing_key,
+            routing_key: self.routing_key.key(),
             properties: &self.properties,
             body: &self.body,
             ..crate::record::NewMessage::EMPTY
@@ -112,7 +113,7 @@ impl WireMessage {
     pub(super) fn view(&self) -> MessageView<'_> {
         MessageView {
             exchange: &self.exchange,
-            routing_key: &self.routing_key,
+            routing_key: self.routing_key.key(),
             properties: &self.properties,
             body: &self.body,
             owner: &self.body,
@@ -125,7 +126,7 @@ impl WireMessage {
             &mut blob,
             &crate::record::NewMessage {
                 exchange: &self.exchange,
-                routing_key: &self.routing_key,
+                routing_key: self.routing_key.key(),
                 properties: &self.properties,
                 body: &self.body,
                 dead_lettered: false,

@@ -24,7 +24,7 @@ pub(super) fn is_valid(message: &Wire) -> bool {
             answer: Answer::Got { entry, message, .. },
             ..
         } => *entry <= ENTRY_ID_MAX && has_short_names(message),
-        Wire::Reply { message } => has_short_names(message),
+        Wire::Reply { message } | Wire::ReplyTo { message, .. } => has_short_names(message),
         Wire::Settle { entries, .. }
         | Wire::SettledBefore { entries, .. }
         | Wire::InHand { entries, .. }
@@ -52,7 +52,11 @@ fn are_entries(entries: &[u64]) -> bool {
 }
 
 fn has_short_names(message: &WireMessage) -> bool {
-    message.exchange.len().max(message.routing_key.len()) <= SHORT_STRING_BYTES_MAX
+    message
+        .exchange
+        .len()
+        .max(message.routing_key.key().stored.len())
+        <= SHORT_STRING_BYTES_MAX
 }
 
 #[cfg(test)]
@@ -62,7 +66,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::super::wire::{self, WireSettlement};
+    use super::super::wire_key::WireKey;
     use super::*;
+    use crate::RoutingKey;
     use crate::tenants::elsewhere::Open;
 
     #[test]
@@ -93,7 +99,7 @@ mod tests {
             (255, |len| Wire::Reply {
                 message: WireMessage {
                     exchange: String::new(),
-                    routing_key: "k".repeat(len as usize),
+                    routing_key: WireKey::of(RoutingKey::new(&vec![0xFF; len as usize])),
                     properties: Bytes::new(),
                     body: Bytes::new(),
                 },

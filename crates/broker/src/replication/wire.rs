@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::figures::Figures;
+use super::wire_key::WireKey;
 use crate::backup;
 use crate::flow::gate::LeaderState;
 use crate::flow::remote_lines::{Grant, Report};
@@ -50,7 +51,7 @@ pub(super) enum WireCause {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct WireMessage {
     pub(super) exchange: String,
-    pub(super) routing_key: String,
+    pub(super) routing_key: WireKey,
     pub(super) properties: Bytes,
     pub(super) body: Bytes,
 }
@@ -340,6 +341,12 @@ pub(super) enum Wire {
     // From here on: `Skill::ExtendedStats`.
     /// As `Figures`, each with the numbers of its `ResidentCounts`.
     ExtendedFigures(Vec<(u64, Figures, [u64; 4])>),
+    // From here on: `Skill::Routing`.
+    /// As `Reply`, for a message whose routing key need not be the address.
+    ReplyTo {
+        name: String,
+        message: WireMessage,
+    },
 }
 
 pub(super) fn write(message: &Wire) -> Option<Vec<u8>> {

@@ -213,7 +213,7 @@ impl Client {
         self.channel
             .publish(Publish {
                 exchange,
-                routing_key: key,
+                routing_key: key.as_bytes(),
                 mandatory: true,
                 immediate: false,
                 properties,

@@ -190,7 +190,7 @@ async fn publishing_to_a_missing_exchange_is_refused() {
     let mut client = Client::connect(&broker);
     let refused = client.channel.publish(broker::Publish {
         exchange: "nope",
-        routing_key: "",
+        routing_key: b"",
         mandatory: false,
         immediate: false,
         properties: &[0, 0],

@@ -314,7 +314,7 @@ async fn a_word_on_a_delivery_that_is_not_out_comes_back_and_a_bad_one_is_refuse
     assert!(matches!(left[1], Left::Ack { tag: 1, .. }), "{left:?}");
     let refusal = client.channel.publish(Publish {
         exchange: "sluicemq.deadline",
-        routing_key: "",
+        routing_key: b"",
         mandatory: false,
         immediate: false,
         properties: &[0, 0],

@@ -41,7 +41,7 @@ fn consume(tag: &str) -> Consume {
 fn publish<'a>(body: &'a [u8]) -> Publish<'a> {
     Publish {
         exchange: "",
-        routing_key: "q",
+        routing_key: b"q",
         mandatory: false,
         immediate: false,
         properties: &[0, 0],

@@ -56,6 +56,9 @@ pub enum Skill {
     SharedCapacity,
     /// Queue statistics include the messages in memory, and members report their commit index.
     ExtendedStats,
+    /// Routing keys are any bytes, a direct reply may have another key than its address, and queue
+    /// declarations may be of revision 2.
+    Routing,
 }
 
 impl Skill {
@@ -72,7 +75,7 @@ impl Skill {
             Self::Errands => 9,
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
-            Self::ExtendedStats => 12,
+            Self::ExtendedStats | Self::Routing => 12,
         }
     }
 }

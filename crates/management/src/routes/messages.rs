@@ -306,7 +306,7 @@ fn content(view: &MessageView<'_>, truncate: usize, as_base64: bool) -> MessageC
     MessageContent {
         payload_bytes: view.body.len(),
         exchange: view.exchange.to_owned(),
-        routing_key: view.routing_key.to_owned(),
+        routing_key: crate::show::text(&view.routing_key.bytes()),
         properties: properties::shown(view.properties),
         payload,
         payload_encoding: payload_encoding.to_owned(),

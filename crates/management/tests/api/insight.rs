@@ -366,7 +366,7 @@ async fn a_publisher_is_found_by_a_part_of_its_name() {
     let nothing = amqp::PropertiesBuilder::new().build();
     let publish = Publish {
         exchange: "",
-        routing_key: "q",
+        routing_key: b"q",
         mandatory: false,
         immediate: false,
         properties: &nothing,
@@ -403,7 +403,7 @@ async fn a_held_publisher_and_the_queue_that_holds_it_name_each_other() {
     for _ in 0..5 {
         let publish = Publish {
             exchange: "",
-            routing_key: "full",
+            routing_key: b"full",
             mandatory: false,
             immediate: false,
             properties: &nothing,

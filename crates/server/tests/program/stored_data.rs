@@ -1,6 +1,6 @@
 //! Data directories of release 0.1.0 open whole, and the loss of a file is noticed from then on.
 //!
-//! Both fixtures were written by that release with journal files of 1 MiB. They hold the vhost
+//! The fixtures `lone-node` and `three-nodes` were written by that release with journal files of 1 MiB. They hold the vhost
 //! `shop`, the user `alice`, the policy `limit`, and the queues `quorum` and `classic` with 100 and
 //! 70 messages, of which the first five were acknowledged. In the cluster, `classic` is on node 1.
 
@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Program, command, exchange_as, folder, refused};
+use crate::support::{Program, command, exchange_as, folder, http, refused};
 
 /// `alice:wonderland`, in base64.
 const ALICE: &str = "YWxpY2U6d29uZGVybGFuZA==";
@@ -122,6 +122,36 @@ fn a_lone_node_opens_whole_and_then_refuses_to_start_without_a_segment() {
     let address = program.listens("management");
     assert_messages(address, "quorum", 5..100);
     assert_messages(address, "classic", 13..70);
+}
+
+/// The fixture's log holds a refused declaration of `refused` with `x-queue-master-locator`, and then
+/// the queues `kept` and `dead`. A message with the key `caf\xe9` is in the first, and a dead letter
+/// of it in the second. `kept` is bound to `amq.direct` with the key U+F7E9.
+#[test]
+fn escaped_keys_are_read_and_a_refused_declaration_stays_refused() {
+    let root = unpack("routing-keys.tar.gz");
+    let mut program = Program::start(command(&root.path().join("keys"), &["--set", MANAGEMENT]));
+    let address = program.listens("management");
+    let post = |path: &str, body: &str| -> Value {
+        let (status, answer) = http(address, "POST", path, body);
+        assert_eq!(status, 200, "{path}: {answer}");
+        serde_json::from_str(&answer).expect("the answer is JSON")
+    };
+    assert_eq!(http(address, "GET", "/api/queues/%2F/refused", "").0, 404);
+
+    let publish =
+        r#"{"routing_key":"\uf7e9","properties":{},"payload":"new","payload_encoding":"string"}"#;
+    assert_eq!(
+        post("/api/exchanges/%2F/amq.direct/publish", publish)["routed"],
+        true
+    );
+    let get = r#"{"count":2,"ackmode":"ack_requeue_false","encoding":"auto"}"#;
+    let kept = post("/api/queues/%2F/kept/get", get);
+    assert_eq!(kept[0]["routing_key"], "Not UTF-8, base64 is: Y2Fm6Q==");
+    assert_eq!(kept[1]["routing_key"], "\u{F7E9}");
+    let dead = post("/api/queues/%2F/dead/get", get);
+    let death = &dead[0]["properties"]["headers"]["x-death"][0];
+    assert_eq!(death["routing-keys"][0], "caf\u{F7E9}");
 }
 
 fn member(root: &Path, node: usize) -> Command {

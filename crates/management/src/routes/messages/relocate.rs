@@ -250,8 +250,8 @@ impl Part {
                 return None;
             }
             let (exchange, routing_key) = match &self.request.to {
-                Some(to) => target(to, view.routing_key),
-                None => self.origin(death.as_ref()?),
+                Some(to) => target(to, &view.routing_key.bytes()),
+                None => self.origin(death.as_ref()?, view.routing_key),
             };
             Some(Chosen {
                 entry: message.entry,
@@ -268,14 +268,17 @@ impl Part {
 
     /// Where a dead letter came from: the queue that it died in, and only that one; when it is
     /// gone, the exchange it was published to.
-    fn origin(&self, death: &LastDeath) -> (String, String) {
+    fn origin(&self, death: &LastDeath, own_key: broker::RoutingKey<'_>) -> (String, Vec<u8>) {
         let metadata = self.api.broker().metadata();
         let vhost = metadata.vhost(&self.vhost);
         let is_there = vhost.is_ok_and(|vhost| vhost.queue(&death.queue).is_some());
         let queue = QueueName::new(&death.queue);
         match is_there && queue != self.record.name {
-            true => (String::new(), death.queue.clone()),
-            false => (death.exchange.clone(), death.routing_key.clone()),
+            true => (String::new(), death.queue.clone().into_bytes()),
+            false => (
+                death.exchange.clone(),
+                own_key.bytes_of_last_death(&death.routing_key).into_owned(),
+            ),
         }
     }
 }
@@ -294,11 +297,11 @@ fn next_batch(listed: &mut VecDeque<QueuedMessage>) -> (Vec<QueuedMessage>, usiz
     (batch, bytes)
 }
 
-fn target(to: &MoveTarget, own_key: &str) -> (String, String) {
+fn target(to: &MoveTarget, own_key: &[u8]) -> (String, Vec<u8>) {
     match (&to.queue, &to.exchange) {
-        (Some(queue), _) => (String::new(), queue.clone()),
+        (Some(queue), _) => (String::new(), queue.clone().into_bytes()),
         (None, exchange) => {
-            let key = to.routing_key.as_deref().unwrap_or(own_key);
+            let key = to.routing_key.as_deref().map_or(own_key, str::as_bytes);
             (exchange.clone().unwrap_or_default(), key.to_owned())
         }
     }
@@ -311,7 +314,7 @@ fn sample(chosen: &Chosen) -> MoveSample {
         reason: death.map(|death| death.reason.clone()),
         died_in: death.map(|death| death.queue.clone()),
         to_exchange: chosen.copy.exchange.clone(),
-        to_routing_key: chosen.copy.routing_key.clone(),
+        to_routing_key: crate::show::text(&chosen.copy.routing_key),
     }
 }
 

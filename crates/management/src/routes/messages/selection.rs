@@ -16,7 +16,7 @@ pub(super) struct LastDeath {
     pub(super) reason: String,
     pub(super) queue: String,
     pub(super) exchange: String,
-    pub(super) routing_key: String,
+    pub(super) routing_key: Vec<u8>,
     at_ms: Option<u64>,
 }
 
@@ -29,7 +29,7 @@ impl LastDeath {
             value.unwrap_or_default().to_owned()
         };
         let keys = death.get("routing-keys").and_then(Value::as_array);
-        let key = keys.and_then(|keys| keys.first()).and_then(Value::as_str);
+        let key = keys.and_then(|keys| keys.first()).and_then(Value::as_bytes);
         Some(Self {
             reason: text("reason"),
             queue: text("queue"),
@@ -154,9 +154,9 @@ mod tests {
             (
                 death.queue.as_str(),
                 death.exchange.as_str(),
-                death.routing_key.as_str()
+                death.routing_key.as_slice()
             ),
-            ("orders", "shop", "new.eu")
+            ("orders", "shop", &b"new.eu"[..])
         );
     }
 

@@ -1,0 +1,157 @@
+//! A message's routing key, which is any bytes, and the escaped form that release 0.1.0 stored.
+//!
+//! That release stored keys as text. It wrote each byte that was not valid UTF-8 as the character
+//! U+F700 plus the byte. Such keys are still read, and they are written only while a cluster has a
+//! node that reads nothing else.
+
+use std::borrow::Cow;
+use std::ptr;
+
+use amqp::SHORT_STRING_BYTES_MAX;
+
+/// The escape of byte 0. Those of the other bytes follow it.
+const FIRST_ESCAPE: u32 = 0xF700;
+
+/// The routing key of a stored message.
+#[derive(Clone, Copy, Debug)]
+pub struct RoutingKey<'a> {
+    pub(crate) stored: &'a [u8],
+    pub(crate) is_escaped: bool,
+}
+
+impl<'a> RoutingKey<'a> {
+    /// The key with these bytes.
+    #[must_use]
+    pub const fn new(bytes: &'a [u8]) -> Self {
+        Self {
+            stored: bytes,
+            is_escaped: false,
+        }
+    }
+
+    /// The key with these bytes, to be stored in the `escaped` form if one is given.
+    #[inline]
+    pub(crate) fn with_escaped(bytes: &'a [u8], escaped: Option<&'a str>) -> Self {
+        Self {
+            stored: escaped.map_or(bytes, str::as_bytes),
+            is_escaped: escaped.is_some(),
+        }
+    }
+
+    /// The bytes that the message was published with.
+    #[inline]
+    #[must_use]
+    pub fn bytes(&self) -> Cow<'a, [u8]> {
+        match self.is_escaped && !self.stored.is_ascii() {
+            false => Cow::Borrowed(self.stored),
+            true => unescape(self.stored),
+        }
+    }
+
+    /// The bytes of a key in the newest `x-death` entry of this key's message. Whoever stored the
+    /// message wrote both in the same form.
+    #[must_use]
+    pub fn bytes_of_last_death<'k>(&self, recorded: &'k [u8]) -> Cow<'k, [u8]> {
+        match self.is_escaped {
+            true => unescape(recorded),
+            false => Cow::Borrowed(recorded),
+        }
+    }
+
+    /// Whether both refer to the same memory. Equal keys in different places are not identical.
+    #[inline]
+    #[must_use]
+    pub fn is_identical(&self, other: &Self) -> bool {
+        ptr::eq(self.stored, other.stored) && self.is_escaped == other.is_escaped
+    }
+}
+
+/// Whether the escaped form of a key is the key itself.
+#[inline]
+pub(crate) fn needs_no_escape(key: &[u8]) -> bool {
+    let has_no_escape = |text: &str| text.chars().all(|one| escaped_byte(one).is_none());
+    key.is_ascii() || str::from_utf8(key).is_ok_and(has_no_escape)
+}
+
+/// The escaped form of a key. It can be three times as long.
+#[cold]
+pub(crate) fn escape(key: &[u8]) -> String {
+    let mut text = String::with_capacity(key.len());
+    let put = |text: &mut String, bytes: &[u8]| {
+        let escapes = bytes.iter().map(|byte| FIRST_ESCAPE + u32::from(*byte));
+        text.extend(escapes.filter_map(char::from_u32));
+    };
+    for chunk in key.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match escaped_byte(character) {
+                None => text.push(character),
+                Some(_) => put(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes()),
+            }
+        }
+        put(&mut text, chunk.invalid());
+    }
+    text
+}
+
+#[cold]
+fn unescape(stored: &[u8]) -> Cow<'_, [u8]> {
+    let text = match str::from_utf8(stored) {
+        Ok(text) if !needs_no_escape(stored) => text,
+        _ => return Cow::Borrowed(stored),
+    };
+    let mut key = Vec::with_capacity(text.len());
+    for character in text.chars() {
+        match escaped_byte(character) {
+            Some(byte) => key.push(byte),
+            None => key.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
+        }
+    }
+    Cow::Owned(key)
+}
+
+fn escaped_byte(character: char) -> Option<u8> {
+    u8::try_from(u32::from(character).checked_sub(FIRST_ESCAPE)?).ok()
+}
+
+/// Cuts a key that the broker chose to the length that AMQP can carry. Text stays valid text.
+pub(crate) fn truncated(key: &[u8]) -> &[u8] {
+    if key.len() <= SHORT_STRING_BYTES_MAX {
+        return key;
+    }
+    let end = str::from_utf8(key).map_or(SHORT_STRING_BYTES_MAX, |text| {
+        text.floor_char_boundary(SHORT_STRING_BYTES_MAX)
+    });
+    &key[..end]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_escaped_key_gives_the_bytes_that_were_published() {
+        let all: Vec<u8> = (0..=u8::MAX).collect();
+        for key in [
+            &all[..],
+            "a\u{F7E9}".as_bytes(),
+            "\u{FF21}ž".as_bytes(),
+            b"",
+        ] {
+            let escaped = escape(key);
+            assert_eq!(RoutingKey::with_escaped(b"", Some(&escaped)).bytes(), key);
+            assert_eq!(RoutingKey::new(key).bytes(), key);
+            let old = RoutingKey::with_escaped(b"", Some("dead"));
+            assert_eq!(old.bytes_of_last_death(escaped.as_bytes()), key);
+            assert_eq!(RoutingKey::new(b"dead").bytes_of_last_death(key), key);
+            assert_eq!(needs_no_escape(key), escaped.as_bytes() == key);
+        }
+        assert_eq!(escape(b"caf\xe9.log"), "caf\u{F7E9}.log");
+    }
+
+    #[test]
+    fn a_long_key_is_cut_between_characters() {
+        assert_eq!(truncated("é".repeat(200).as_bytes()).len(), 254);
+        assert_eq!(truncated(&[0xFF; 300]).len(), 255);
+        assert_eq!(truncated(b"short"), b"short");
+    }
+}
