@@ -9,8 +9,8 @@ use amqp::{
     BASIC_CLASS_ID, BasicPublish, ContentHeader, FrameDecoder, FrameKind, Properties, Spelling,
 };
 
-use crate::fault::ProtocolFault;
 use crate::options::MESSAGE_SIZE_CEILING;
+use crate::protocol_error::ProtocolFault;
 
 /// Looks for header and body of a message right at the beginning of `bytes`; also answers what is behind them. `None` when
 /// they are not both there in one piece, or anything is wrong with them or must be changed: the frame by frame way then

@@ -2,7 +2,7 @@
 //!
 //! The reader's loop: wait for whatever comes first (bytes, a signal of the broker, a heartbeat's
 //! due, room, shutdown), handle one read's frames as one turn, and end the connection in the
-//! way its cause deserves. Frames are understood in `serving`; writing is `writer`'s task.
+//! way its cause deserves. Frames are understood in `frame_handler`; writing is `writer`'s task.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,20 +18,20 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use crate::ending::End;
-use crate::fault::MethodId;
+use crate::bulk_read::{PORTION_WAIT, Poured, Torrent};
+use crate::close_reason::End;
+use crate::frame_handler::Serving;
 use crate::handshake::{self, Opened};
 use crate::heartbeat::{HeartbeatWatch, Pulse};
-use crate::input::Input;
 use crate::linger::{self, LastWord};
 use crate::low_water::LowWater;
 use crate::options::AmqpServerOptions;
 use crate::outbox::FrameOutbox;
-use crate::pace::{Pace, REST_MAX};
+use crate::protocol_error::MethodId;
+use crate::read_buffer::Input;
+use crate::read_delay::{Pace, REST_MAX};
 use crate::reply::{self, Close};
-use crate::serving::Serving;
 use crate::stalled_bodies::StallTimer;
-use crate::torrent::{PORTION_WAIT, Poured, Torrent};
 use crate::writer;
 
 /// Longest time without a written byte while so much waits that the client is not read.

@@ -19,11 +19,11 @@ use amqp::{Frame, Method, OtherMethod};
 use broker_core::{ExchangeName, QueueName};
 
 use crate::channel_table::OpenChannel;
-use crate::ending::{Cause, Failure};
-use crate::fault::{MethodId, ProtocolFault};
+use crate::close_reason::{Cause, Failure};
+use crate::frame_handler::Serving;
 use crate::outbox::FrameOutbox;
+use crate::protocol_error::{MethodId, ProtocolFault};
 use crate::reply;
-use crate::serving::Serving;
 
 /// Result of one method.
 type Outcome = Result<(), Cause>;

@@ -4,10 +4,10 @@
 //! is due. Whatever else comes ends the connection, until the terms are settled without a word and
 //! after a delay that makes guessing slow. Knows SASL only by `auth`'s answers and sessions only by opening one.
 
-mod greeting;
 mod login;
+mod server_properties;
+mod transport;
 mod tune;
-mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +19,16 @@ use broker_core::{Refusal, UserName, VhostName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
-use crate::client_traits::ClientTraits;
+use crate::client_capabilities::ClientTraits;
 use crate::connection::{Context, Endpoint};
-use crate::fault::{MethodId, ProtocolFault};
-use crate::input::Input;
 use crate::linger;
 use crate::outbox::FrameOutbox;
+use crate::protocol_error::{MethodId, ProtocolFault};
+use crate::read_buffer::Input;
 use crate::reply::{self, Close};
 
+use transport::Wire;
 pub(crate) use tune::{TuneFault, Tuned};
-use wire::Wire;
 
 /// Largest frame before tune-ok.
 // rabbitmq: frames over 8192 bytes before tuning end the connection
@@ -191,7 +191,7 @@ impl AwaitHeader {
             return Err(HandshakeFault::OtherProtocol(header));
         }
         let has_certificate = context.tls.as_ref().is_some_and(|tls| tls.has_certificate);
-        wire.send(&greeting::start(
+        wire.send(&server_properties::start(
             &context.options.identity,
             &context.authenticator.offer(has_certificate),
         ))

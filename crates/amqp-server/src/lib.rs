@@ -5,10 +5,10 @@
 //! means is decided by the broker; here is decided what the protocol allows at this moment, and
 //! in which words the client hears about it.
 
-mod ending;
-mod fault;
+mod close_reason;
 mod options;
 mod partial_messages;
+mod protocol_error;
 mod reply;
 
 mod listener;
@@ -22,19 +22,19 @@ mod heartbeat;
 mod linger;
 
 mod assembler;
+mod bulk_read;
 mod channel_table;
-mod client_traits;
+mod client_capabilities;
 mod dispatch;
-mod in_a_row;
-mod input;
-mod serving;
+mod frame_handler;
+mod frame_run;
+mod read_buffer;
 mod stalled_bodies;
-mod torrent;
 
-mod out_buffer;
 mod outbox;
 mod outgoing;
-mod pace;
+mod read_delay;
+mod write_buffer;
 mod writer;
 
 pub use listener::{AmqpServer, TlsDoor};

@@ -9,8 +9,8 @@ use std::time::Duration;
 use amqp::{FrameDecoder, FrameKind};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::fault::MethodId;
-use crate::input::Input;
+use crate::protocol_error::MethodId;
+use crate::read_buffer::Input;
 
 /// Longest wait for the peer's end of the stream after ours.
 pub(crate) const AFTER_END: Duration = Duration::from_secs(1);

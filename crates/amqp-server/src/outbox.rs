@@ -18,8 +18,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::low_water::{LowWater, MUCH_BYTES};
-use crate::out_buffer::OutBuffer;
 use crate::outgoing;
+use crate::write_buffer::OutBuffer;
 
 /// Waiting bytes from which the connection is not read: the broker stops dispatching at its own
 /// mark far below, so what piles up here answers what the client sends without reading.

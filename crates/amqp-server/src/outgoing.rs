@@ -9,8 +9,8 @@ use amqp::{
 use broker::{MessageView, Outgoing};
 use bytes::Bytes;
 
-use crate::out_buffer::OutBuffer;
 use crate::reply;
+use crate::write_buffer::OutBuffer;
 
 /// Bodies from this size on are referenced, not copied.
 pub(crate) const SHARED_BODY_BYTES_MIN: usize = 8 << 10;

@@ -6,8 +6,8 @@ use broker::{IncomingBodies, RoutedBody};
 use broker_core::Refusal;
 
 use crate::assembler::Content;
-use crate::ending::Cause;
-use crate::fault::ProtocolFault;
+use crate::close_reason::Cause;
+use crate::protocol_error::ProtocolFault;
 use crate::stalled_bodies::IDLE_CHECKS_MAX;
 
 /// A connection may keep four of the largest messages, and never less than this.

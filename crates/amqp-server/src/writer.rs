@@ -12,8 +12,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
 use crate::heartbeat;
-use crate::out_buffer::OutBuffer;
 use crate::outbox::FrameOutbox;
+use crate::write_buffer::OutBuffer;
 
 /// Silence after which buffers are given back where there are no heartbeats.
 const QUIET: Duration = Duration::from_secs(30);

@@ -430,7 +430,7 @@ impl<S: AsRef<[u8]>> ContentMethod for BasicReturn<S> {
 /// The size of a method frame with so many fixed argument octets and these short strings.
 #[inline]
 fn method_frame_bytes(fixed_bytes: usize, strings: &[&[u8]]) -> usize {
-    const SHORT_STRING_BYTES_MAX: usize = crate::octets::SHORT_STRING_BYTES_MAX;
+    const SHORT_STRING_BYTES_MAX: usize = crate::strings::SHORT_STRING_BYTES_MAX;
     // The same cut as `put_short_string` makes, so the announced size is always true.
     let strings_bytes: usize = strings
         .iter()

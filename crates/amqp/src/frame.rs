@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::notation::push_binary;
+use crate::erlang_notation::push_binary;
 use crate::reply_code::ReplyCode;
 
 /// Octets of a frame round its payload: type, channel, size in front, the end octet behind.

@@ -11,20 +11,20 @@ mod basic;
 mod content_header;
 mod decoder;
 mod encoder;
+mod erlang_notation;
 mod frame;
 mod layout;
 mod method;
-mod notation;
-mod octets;
 mod properties;
 mod properties_builder;
 mod reply_code;
+mod strings;
 mod table_codec;
 mod table_serde;
 mod value;
 mod wire;
 
-pub use octets::{ByteString, SHORT_STRING_BYTES_MAX, ShortString, ShortStringTooLong};
+pub use strings::{ByteString, SHORT_STRING_BYTES_MAX, ShortString, ShortStringTooLong};
 pub use table_codec::{Spelling, TABLE_DEPTH_MAX, TableError};
 pub use value::{Table, Value};
 

@@ -13,8 +13,8 @@ use crate::basic::{
     BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicPublish, BasicReject, BasicReturn,
 };
 use crate::content_header::BASIC_CLASS_ID;
+use crate::erlang_notation::push_octets;
 use crate::layout::{Layout, Misfit};
-use crate::notation::push_octets;
 use crate::reply_code::ReplyCode;
 use crate::table_codec::TableError;
 use crate::value::Table;

@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
-use crate::octets::ShortString;
 use crate::properties::{Field, Properties};
+use crate::strings::ShortString;
 use crate::table_codec::TableError;
 use crate::value::{Table, Value};
 use crate::wire::{Reader, put_short_string};

@@ -3,7 +3,7 @@
 //! Knows each code's number, name and reach. Which fault deserves which code is decided by those
 //! who know the fault.
 
-use crate::octets::{SHORT_STRING_BYTES_MAX, ShortString};
+use crate::strings::{SHORT_STRING_BYTES_MAX, ShortString};
 
 /// What a code ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

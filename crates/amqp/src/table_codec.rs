@@ -5,7 +5,7 @@
 //! the word of a length: every announced length must be backed by bytes, so what a decoded table
 //! occupies is bounded by a small multiple of the bytes it came in.
 
-use crate::octets::{ByteString, ShortString};
+use crate::strings::{ByteString, ShortString};
 use crate::value::{Table, Value};
 use crate::wire::{Reader, put_length_prefixed, put_long_string, put_short_string};
 

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::octets::{ByteString, ShortString};
+use crate::strings::{ByteString, ShortString};
 
 /// One value of a table or an array. The letters are those of the wire.
 ///

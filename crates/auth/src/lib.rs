@@ -5,8 +5,8 @@
 //! known is decided elsewhere.
 
 mod authenticator;
-mod failure_brake;
 mod first_user;
+mod login_throttle;
 mod mechanism;
 mod password;
 
@@ -14,7 +14,7 @@ pub use authenticator::{
     AuthOutcome, AuthPolicy, AuthRefusal, Authenticator, Client, DamagedHash, UserDirectory,
     UserRecord,
 };
-pub use failure_brake::FailureBrake;
 pub use first_user::{FIRST_USER_FILE_BYTES_MAX, FirstUser, FirstUserError};
+pub use login_throttle::FailureBrake;
 pub use mechanism::{Claim, Malformed, Mechanism};
 pub use password::{HashedPassword, HashingAlgorithm, UnknownAlgorithm, UnreadableHash};

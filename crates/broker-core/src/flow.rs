@@ -4,30 +4,30 @@
 //! Pure: time is an argument, effects come back as values. It must not know sockets, messages'
 //! bytes, or who carries a decision out.
 
+mod admission;
 mod capacity;
+mod channel_block;
 mod client;
-mod hold;
-mod levers;
+mod log_messages;
 mod meter;
 mod paging;
-mod release;
-mod words;
+mod policy;
 
 #[cfg(test)]
-mod worked_example;
+mod example_tests;
 
+pub use admission::{Admit, allowance, guilty};
 pub use capacity::{CapacityLimits, Fullness, Turn};
+pub use channel_block::{ChannelHold, HoldBounds, HoldEffect, HoldEffects, Place, Stage};
 pub use client::{ClientFlow, When};
-pub use hold::{ChannelHold, HoldBounds, HoldEffect, HoldEffects, Place, Stage};
-pub use levers::{Levers, LibraryWord, UserWord};
+pub use log_messages::{
+    ChannelSubject, Delayed, Enforced, Ignored, Overfull, QueueSubject, Removed, Underfull,
+};
 #[cfg(debug_assertions)]
 pub use meter::WrongSum;
 pub use meter::{Meter, Threshold};
 pub use paging::{Paging, handed_out_part};
-pub use release::{Admit, allowance, guilty};
-pub use words::{
-    ChannelSubject, Delayed, Enforced, Ignored, Overfull, QueueSubject, Removed, Underfull,
-};
+pub use policy::{Levers, LibraryWord, UserWord};
 
 /// Longest time that a message waits for an overfull queue when nobody says more, in milliseconds.
 // Qpid JMS: qpid.flow_control_wait_failure

@@ -5,28 +5,28 @@
 //! no log and no queue contents; the broker acts on the events.
 
 mod apply;
-mod beginning;
 mod binding;
-mod bounds;
 mod change;
 mod event;
 mod exchange;
 mod exchange_bindings;
 mod file_policies;
+mod initial;
 mod limits;
-mod new_patterns;
+mod nodes;
 mod parameter;
+mod pattern_cost;
 mod permission;
 mod policy;
 mod queue;
 mod queue_checks;
 mod reconfigure;
 mod record;
-mod roster;
+mod size_limits;
 mod snapshot;
 mod user;
 mod vhost;
-mod vhosts;
+mod vhost_lifecycle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,8 +34,6 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-pub use beginning::beginning;
-pub use bounds::*;
 pub use change::{
     FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeletion, QueueGone,
 };
@@ -43,16 +41,18 @@ pub use event::{MetadataEvent, Outcome};
 pub use exchange::BUILT_IN_DOORS;
 pub use exchange_bindings::Exchange;
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
+pub use initial::beginning;
 pub use limits::TenantCounts;
-pub use new_patterns::{NewPatterns, SLOW_NAMES_MAX};
+pub use nodes::Roster;
+pub use pattern_cost::{NewPatterns, SLOW_NAMES_MAX};
 pub use record::{
     Binding, ConnectionId, Destination, ExchangeRecord, Limits, NodeId, Parameter,
     PermissionRecord, QueueId, QueueRecord, TopicPermissionRecord, UserRecord, VhostRecord,
 };
-pub use roster::Roster;
+pub use size_limits::*;
 pub use snapshot::MetadataSnapshot;
 pub use vhost::Vhost;
-pub(crate) use vhosts::is_standard_exchange;
+pub(crate) use vhost_lifecycle::is_standard_exchange;
 
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
 use crate::refusal::{Refusal, Result};

@@ -6,44 +6,47 @@
 //! messages, channels' delivery tags, exchanges, clocks, journals or threads. Calls append
 //! [`Effect`]s; the driver performs them in order.
 
+mod batch_delivery;
 mod consumer;
-mod consuming;
+mod consumer_lifecycle;
+mod consumer_slots;
 mod counts;
 mod dead_letters;
 mod deadline;
 mod delayed;
+mod delivery_history;
 mod dispatch;
 mod effect;
 mod enqueue;
 mod entry;
-mod expiring;
+mod expiry_heap;
 mod handle;
-mod held;
-mod leases;
 mod limits;
 mod machine;
 mod message;
-mod past;
 mod ready;
-mod receivers;
 mod recovery;
-mod rotation;
+mod round_robin;
 mod rules;
 mod settle;
 mod single_active;
 mod table;
+mod unacked;
 
+#[cfg(test)]
+mod batch_tests;
 #[cfg(test)]
 mod memory_tests;
 #[cfg(test)]
-mod row_tests;
+mod scenarios;
 #[cfg(test)]
 mod script;
-#[cfg(test)]
-mod stories;
 
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 pub use counts::QueueCounts;
+pub use delivery_history::{
+    ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, PASTS_KEPT_MAX, Past, REASON_BYTES_MAX,
+};
 pub use dispatch::{DispatchBudget, DispatchEnd};
 pub use effect::{
     CancelCause, Delivery, DiscardCause, Effect, Effects, Gone, Got, QueueFault, RefusedBecause,
@@ -52,7 +55,6 @@ pub use effect::{
 pub use entry::{ConsumerId, Entry, EntryId, EntryState, EntryView, HolderId, Row};
 pub use handle::Handle;
 pub use machine::QueueMachine;
-pub use past::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, PASTS_KEPT_MAX, Past, REASON_BYTES_MAX};
 
 /// Priority levels of a quorum queue: 0 to 31; higher numbers count as the highest.
 // rabbitmq: queues, priorities

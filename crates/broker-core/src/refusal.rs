@@ -5,12 +5,12 @@
 //! frames and no HTTP.
 
 mod code;
-mod fault;
+mod details;
 
 use serde::{Deserialize, Serialize};
 
 pub use code::{Fault, RefusalCode, Scope};
-pub use fault::{
+pub use details::{
     ArgumentFault, BindingFault, DeclareDifference, DeleteCondition, ExchangeArgumentFault,
     ExpirationFault, LimitFault, Permission, PolicyFault, Resource, ResourceKind, Tenant,
     TenantThing,

@@ -5,10 +5,10 @@
 //! right head, a consumer that has credit, a limit that is exceeded) and changes the list; after
 //! each call the machine must hold exactly what the list holds, in the same states.
 
-#[path = "model/naive.rs"]
-mod naive;
-#[path = "model/play.rs"]
-mod play;
+#[path = "model/driver.rs"]
+mod driver;
+#[path = "model/reference.rs"]
+mod reference;
 
 use broker_core::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,
@@ -16,7 +16,7 @@ use broker_core::settings::{
 };
 use proptest::prelude::*;
 
-use play::{Op, Play};
+use driver::{Op, Play};
 
 fn settings() -> impl Strategy<Value = QueueSettings> {
     let limits = (

@@ -3,12 +3,12 @@
 //! Knows nodes, groups as stream numbers, and bytes. How frames travel is a [`Transport`]'s business:
 //! TCP in the broker, a modelled network in the simulator.
 
+mod call_ids;
 mod frame;
 mod handshake;
 mod identity;
+mod identity_exchange;
 mod incoming;
-mod introduction;
-mod numbers;
 mod relay;
 mod security;
 mod tcp;
@@ -26,10 +26,10 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+pub use self::call_ids::CallNumbers;
 pub(crate) use self::frame::{Frame, Kind};
 pub use self::handshake::{Secret, Skill};
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
-pub use self::numbers::CallNumbers;
 pub use self::security::{LinkSecurity, LinkStream, Securing};
 pub use self::tcp::{LinkError, TcpOptions, TcpTransport};
 use crate::group::NodeId;

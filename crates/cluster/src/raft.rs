@@ -4,32 +4,32 @@
 //! Nothing of openraft is seen outside of this module.
 
 mod adapter;
-mod alone;
-mod appending;
-mod arriving;
+mod bootstrap;
 mod control;
 mod conversion;
 mod divergence;
 mod election;
 mod followers;
+mod force_new_cluster;
 mod former_leaders;
 mod forwarding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod group;
-mod hand_over;
 mod inbound;
+mod inflight_append;
 mod log;
 mod membership;
 mod network;
-mod newcomer;
-mod outside;
+mod non_member;
 mod pending;
 mod replay;
+mod snapshot_receive;
+mod transfer;
 mod types;
 mod validation;
 
-pub use self::newcomer::Founding;
+pub use self::bootstrap::Founding;
 pub use control::{voters_in_record, voters_in_state};
 pub use conversion::single_member_state;
 pub use divergence::DIVERGED;

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use crate::error::Result;
 use crate::journal::pool::SealedFile;
+use crate::location::{FileId, Location, StoreId, Tier};
 use crate::owner::Owner;
-use crate::place::{FileId, Location, StoreId, Tier};
 use crate::segment::{Entry, SegmentStore};
 
 /// Items that the owner is told of at once; its lock is held for no longer.

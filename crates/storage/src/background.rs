@@ -14,18 +14,18 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::adoption::{adopt, is_backlog};
-use crate::bell::Bell;
 use crate::checkpoint::Checkpoints;
-use crate::condemned::Condemned;
 use crate::disk::Disk;
 use crate::error::{During, Result, guarded};
 use crate::journal::Door;
 use crate::journal::pool::{Pool, SealedFile};
+use crate::location::{FileId, StoreId, Tier};
 use crate::manifest::Manifest;
-use crate::moving::Moving;
+use crate::mover::Moving;
+use crate::notifier::Bell;
 use crate::owner::Owner;
 use crate::page_out::PageOut;
-use crate::place::{FileId, StoreId, Tier};
+use crate::pending_deletes::Condemned;
 use crate::segment::SegmentStore;
 
 /// How often the owner is asked again whether a file's records are applied.

@@ -22,8 +22,8 @@ use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool::{self, Pool};
 use crate::journal::record;
+use crate::location::FileId;
 use crate::manifest::{self, Listing, Manifest};
-use crate::place::FileId;
 use crate::segment;
 use crate::storage::{JOURNAL, SEGMENTS};
 

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use self::format::{Entry, FILE_HEADER_BYTES, Place, SetReader, SetWriter};
 use crate::disk::{Disk, DiskFile, read_full_at, write_all_at};
 use crate::error::{During, Result, StorageError};
+use crate::location::{FileId, StoreId, StreamId};
 use crate::manifest::Manifest;
-use crate::place::{FileId, StoreId, StreamId};
 
 pub(crate) const NAME: &str = "checkpoints";
 const REWRITTEN_NAME: &str = "checkpoints.new";

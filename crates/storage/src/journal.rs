@@ -4,14 +4,14 @@
 //! Knows streams, indexes and bytes. The owner keeps the payloads it still needs; the journal forgets
 //! them once they are durable.
 
+mod append_queue;
 mod blocks;
 pub(crate) mod check;
-pub(crate) mod landmarks;
 pub(crate) mod pool;
 pub(crate) mod record;
 pub(crate) mod scan;
+pub(crate) mod sparse_index;
 pub(crate) mod sync_times;
-mod waiting;
 mod writer;
 
 use std::collections::HashMap;
@@ -21,15 +21,15 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 
+use self::append_queue::{Pending, PendingRecord, Waiting};
 use self::pool::Pool;
-use self::waiting::{Pending, PendingRecord, Waiting};
 use self::writer::Writer;
 pub(crate) use self::writer::write_end;
 use crate::error::{AppendError, Poisoned, StorageError, guarded};
+use crate::location::StreamId;
 use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::owner::FlushSink;
-use crate::place::StreamId;
 
 /// The bytes of one record, in one part or in several that lie one after the other on disk.
 #[derive(Debug, Clone)]

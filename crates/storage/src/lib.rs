@@ -4,13 +4,13 @@
 //! Knows bytes, streams and items. Must not know AMQP, queues, Raft, or what a payload means.
 
 mod error;
+mod location;
 mod loss;
 mod options;
-mod place;
 
-mod bell;
 mod disk;
 mod freed_memory;
+mod notifier;
 mod owner;
 
 mod adoption;
@@ -18,23 +18,23 @@ mod background;
 mod backup;
 mod check;
 mod checkpoint;
-mod condemned;
+mod disk_full;
 mod extract;
 mod journal;
 mod manifest;
-mod moving;
+mod mover;
 mod page_out;
+mod pending_deletes;
 mod recovery;
 mod repair;
-mod room;
 mod segment;
 mod storage;
 mod verify;
 
 pub use error::{AppendError, Poisoned, StorageError};
+pub use location::{FileId, Location, Position, StoreId, StreamId, Tier};
 pub use loss::{Loss, LossKind, LostFile};
 pub use options::{Options, RECORD_BYTES_MAX};
-pub use place::{FileId, Location, Position, StoreId, StreamId, Tier};
 
 pub use disk::{BLOCK_BYTES, Disk, DiskFile, DiskLock, RealDisk, WRITE_PARTS_MAX};
 pub use freed_memory::{free_large_blocks_at_once, give_back_freed_memory};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::place::{FileId, StoreId};
+use crate::location::{FileId, StoreId};
 
 /// A file that was deleted, truncated or replaced by an older copy.
 #[derive(Debug, Clone, PartialEq, Eq)]

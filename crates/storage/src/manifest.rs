@@ -41,10 +41,10 @@ use parking_lot::Mutex;
 
 use self::format::Decoded;
 pub(crate) use self::format::{ListedSegment, Listing};
-use crate::bell::Bell;
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile, read_full_at, write_all_at};
 use crate::error::{During, Result, StorageError};
-use crate::place::{FileId, StoreId};
+use crate::location::{FileId, StoreId};
+use crate::notifier::Bell;
 
 /// The two copies.
 pub(crate) const NAMES: [&str; 2] = ["manifest.1", "manifest.2"];

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use crate::error::Poisoned;
-use crate::place::{FileId, Location, Position, StoreId, StreamId, Tier};
+use crate::location::{FileId, Location, Position, StoreId, StreamId, Tier};
 
 /// A record that is durable, or a marker whose turn has come.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::place::StoreId;
+use crate::location::StoreId;
 
 /// Bytes that each store may keep in memory. Bounded by the number of stores.
 #[derive(Debug, Default)]

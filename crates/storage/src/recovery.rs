@@ -18,8 +18,8 @@ use crate::error::{During, Result, StorageError};
 use crate::journal::pool::{self, FreeFile, SealedFile};
 use crate::journal::scan::{Age, Scanner};
 use crate::journal::{record, write_end};
+use crate::location::{FileId, Position, StoreId, StreamId};
 use crate::manifest::Manifest;
-use crate::place::{FileId, Position, StoreId, StreamId};
 use crate::segment::SegmentStore;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

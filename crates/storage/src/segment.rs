@@ -4,17 +4,17 @@
 //! Knows stores and items, and which of them are dead; not what they are. A segment in which nothing lives is
 //! removed; a store whose segments are more than half dead says so, and is compacted.
 
-mod account;
+mod accounting;
 mod adoption;
 pub(crate) mod check;
 mod compaction;
+mod footer_cache;
 mod format;
 mod open_files;
+mod read_buffer;
 mod reader;
 mod records;
 mod recovered;
-mod remembered;
-mod run;
 mod writer;
 
 use std::collections::HashMap;
@@ -26,23 +26,23 @@ use std::{io, mem};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use self::account::{Account, Survey};
+use self::accounting::{Account, Survey};
 pub(crate) use self::format::Entry;
 use self::format::Kind;
 use self::open_files::OpenFiles;
 pub(crate) use self::open_files::{Key, name as file_name, parse_name};
+pub use self::read_buffer::Run;
 use self::reader::{Contents, SegmentFile};
 use self::recovered::Source;
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
-pub use self::run::Run;
 use self::writer::Writer;
-use crate::bell::Bell;
 use crate::disk::{Disk, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool::Pool;
+use crate::location::{Location, StoreId, Tier};
 use crate::manifest::Manifest;
+use crate::notifier::Bell;
 use crate::options::Options;
-use crate::place::{Location, StoreId, Tier};
 
 /// The length of an item comes from a footer. Before more than this is allocated for a read, it is
 /// compared with the length of the file.

@@ -14,20 +14,20 @@ use parking_lot::Mutex;
 
 use crate::background::Background;
 use crate::backup::{self, BackupImage};
-use crate::bell::Bell;
 use crate::checkpoint::{self, Checkpoints};
 use crate::disk::{Disk, DiskLock, RealDisk};
+use crate::disk_full::{PatientDisk, Room};
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool::Pool;
 use crate::journal::sync_times::SyncTimes;
 use crate::journal::{self, Door, Journal};
+use crate::location::{StoreId, Tier};
 use crate::manifest::{self, Manifest};
+use crate::notifier::Bell;
 use crate::options::Options;
 use crate::owner::{FlushSink, Owner};
 use crate::page_out::PageOut;
-use crate::place::{StoreId, Tier};
 use crate::recovery::{Recovery, Replayed};
-use crate::room::{PatientDisk, Room};
 use crate::segment::SegmentStore;
 use crate::verify::find_losses;
 

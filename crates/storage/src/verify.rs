@@ -11,9 +11,9 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool;
 use crate::journal::scan::{Age, Scanner};
+use crate::location::FileId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment, Listing};
-use crate::place::FileId;
 use crate::segment;
 use crate::storage::{JOURNAL, SEGMENTS};
 

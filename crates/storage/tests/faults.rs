@@ -25,8 +25,8 @@ use storage::{
     Journal, Options, Recovery, Repair, Storage, StorageError, StoreId, accept_loss_on, check_on,
 };
 use support::disk::{SimulatedDisk, Unsynced};
-use support::history::History;
-use support::shelf::{Command, STREAM, Shelf, encode, model};
+use support::model_owner::{Command, STREAM, Shelf, encode, model};
+use support::workload::History;
 use support::{Dice, wait_until};
 
 const DIR: &str = "/data";

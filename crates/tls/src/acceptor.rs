@@ -11,8 +11,8 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::PeerCertificate;
+use crate::handshake_error::{Peer, explained, is_about_certificate};
 use crate::load::{TlsError, TlsOptions};
-use crate::refusal::{Peer, explained, is_about_certificate};
 use crate::stream::ListenerStream;
 
 /// Accepts clients. Clones share one configuration.

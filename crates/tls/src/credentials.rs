@@ -9,8 +9,8 @@ use tokio_rustls::rustls::{Error, InconsistentKeys, RootCertStore};
 use webpki::EndEntityCert;
 
 use crate::certificate::{CertificateName, PeerCertificate};
-use crate::commands::{NEW_CERTIFICATE, Reissue, SIGNED_BY_CA, quoted};
 use crate::load::{FileFault, TlsError, file_error, refused};
+use crate::openssl_commands::{NEW_CERTIFICATE, Reissue, SIGNED_BY_CA, quoted};
 use crate::pem::{self, Section};
 
 /// Reads a certificate chain and its private key, and checks that they belong together.

@@ -6,15 +6,15 @@
 mod acceptor;
 mod asn1;
 mod certificate;
-mod commands;
 mod credentials;
 mod decrypt;
 mod distinguished_name;
+mod handshake_error;
 mod load;
 mod mutual;
+mod openssl_commands;
 mod pem;
 mod private_key;
-mod refusal;
 mod revocation;
 mod stream;
 mod verifier;

@@ -14,8 +14,8 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use crate::credentials::{certificates, certified_key, trust_anchors};
+use crate::handshake_error::{Peer, explained};
 use crate::load::{ClientCertificates, TlsError, TlsOptions, refused};
-use crate::refusal::{Peer, explained};
 
 /// Both directions of TLS with one certificate.
 #[derive(Clone, Debug)]

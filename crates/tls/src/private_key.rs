@@ -4,9 +4,9 @@ use std::path::Path;
 
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
-use crate::commands::quoted;
 use crate::decrypt::{self, DecryptError, ITERATIONS_MAX};
 use crate::load::{FileFault, TlsError, file_error, refused};
+use crate::openssl_commands::quoted;
 use crate::pem::{self, Section};
 
 const ENCRYPTED_PKCS8: &str = "ENCRYPTED PRIVATE KEY";

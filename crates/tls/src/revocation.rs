@@ -9,8 +9,8 @@ use webpki::{CertRevocationList, OwnedCertRevocationList};
 use x509_cert::der::{Decode, Encode};
 use x509_cert::time::Time;
 
-use crate::commands::{NEW_CRL, quoted};
 use crate::load::{FileFault, TlsError, file_error, refused};
+use crate::openssl_commands::{NEW_CRL, quoted};
 use crate::{asn1, pem};
 
 /// Most entries of one CRL directory.

@@ -20,7 +20,7 @@ use webpki::{
 use crate::certificate::PeerCertificate;
 use crate::credentials::{certificates, trust_anchors};
 use crate::load::{ClientCertificates, TlsError, TlsOptions, refused};
-use crate::{refusal, revocation};
+use crate::{handshake_error, revocation};
 
 /// Decides whether a client's certificate is accepted.
 #[derive(Debug)]
@@ -164,7 +164,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        refusal::note_presented(end_entity);
+        handshake_error::note_presented(end_entity);
         let verified = self
             .standard
             .verify_client_cert(end_entity, intermediates, now)?;

@@ -1,13 +1,13 @@
 //! Connections over an in-memory pipe, with a real broker behind: bytes in, bytes out.
 
-mod chance;
 mod channels;
 mod client;
-mod endings;
-mod faults;
+mod close;
 mod handshake;
 mod heartbeats;
 mod messages;
+mod protocol_errors;
+mod random_input;
 mod signals;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -6,7 +6,7 @@ use broker::Consume;
 use broker_core::{ConsumerTag, Refusal};
 
 use super::{Call, Outcome, queue_name};
-use crate::fault::ProtocolFault;
+use crate::protocol_error::ProtocolFault;
 use crate::reply;
 
 pub(super) async fn basic(

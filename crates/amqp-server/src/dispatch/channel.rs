@@ -5,9 +5,9 @@ use broker_core::Refusal;
 
 use super::Outcome;
 use crate::channel_table::Slot;
-use crate::fault::{MethodId, ProtocolFault};
+use crate::frame_handler::Serving;
+use crate::protocol_error::{MethodId, ProtocolFault};
 use crate::reply;
-use crate::serving::Serving;
 
 /// channel.open.
 pub(super) const OPEN: MethodId = MethodId {

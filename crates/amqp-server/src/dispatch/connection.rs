@@ -3,10 +3,10 @@
 use amqp::protocol::connection::AMQPMethod as Connection;
 
 use super::Outcome;
-use crate::ending::Cause;
-use crate::fault::ProtocolFault;
+use crate::close_reason::Cause;
+use crate::frame_handler::Serving;
+use crate::protocol_error::ProtocolFault;
 use crate::reply;
-use crate::serving::Serving;
 
 impl Serving {
     pub(super) async fn connection(&mut self, method: Connection) -> Outcome {

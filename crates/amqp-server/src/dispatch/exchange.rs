@@ -5,7 +5,7 @@ use amqp::protocol::exchange::AMQPMethod as Exchange;
 use broker::{BindExchange, DeclareExchange};
 
 use super::{Call, Outcome, exchange_name};
-use crate::fault::ProtocolFault;
+use crate::protocol_error::ProtocolFault;
 use crate::reply;
 
 pub(super) async fn exchange(on: &mut Call<'_>, method: Exchange, table: Table) -> Outcome {

@@ -5,7 +5,7 @@ use amqp::protocol::queue::AMQPMethod as Queue;
 use broker::{BindQueue, DeclareQueue};
 
 use super::{Call, Outcome, exchange_name, queue_name};
-use crate::fault::ProtocolFault;
+use crate::protocol_error::ProtocolFault;
 use crate::reply;
 
 pub(super) async fn queue(on: &mut Call<'_>, method: Queue, table: Table) -> Outcome {

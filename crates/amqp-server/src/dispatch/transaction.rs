@@ -4,7 +4,7 @@ use amqp::protocol::confirm::AMQPMethod as Confirm;
 use amqp::protocol::tx::AMQPMethod as Tx;
 
 use super::{Call, Outcome};
-use crate::fault::ProtocolFault;
+use crate::protocol_error::ProtocolFault;
 use crate::reply;
 
 pub(super) fn confirm(on: &mut Call<'_>, method: &Confirm) -> Outcome {

@@ -4,9 +4,9 @@ use auth::{AuthOutcome, AuthRefusal};
 use broker_core::{Refusal, UserName};
 
 use super::HandshakeFault;
-use crate::client_traits::ClientTraits;
+use crate::client_capabilities::ClientTraits;
 use crate::connection::{Context, Endpoint};
-use crate::fault::MethodId;
+use crate::protocol_error::MethodId;
 use crate::reply::Close;
 
 /// Decides a login. Clients hear of a refusal only if they announced that they can bear it, and

@@ -7,7 +7,7 @@
 
 use amqp::Table;
 
-use super::levers::Levers;
+use super::policy::Levers;
 use crate::{UserName, VhostName};
 
 /// Products that stop publishing on `channel.flow(false)` and go on with everything else.
@@ -115,7 +115,7 @@ fn obeys_flow(product: &str, platform: &str) -> bool {
 mod tests {
     use amqp::Value;
 
-    use super::super::levers::{LibraryWord, UserWord};
+    use super::super::policy::{LibraryWord, UserWord};
     use super::*;
 
     fn client(product: &str, platform: &str, capabilities: &[(&str, bool)]) -> Table {

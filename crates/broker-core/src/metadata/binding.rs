@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use amqp::Table;
 
-use super::bounds::BINDINGS_MAX;
 use super::event::MetadataEvent;
 use super::exchange::check_not_default;
 use super::record::{Binding, ConnectionId, Destination};
+use super::size_limits::BINDINGS_MAX;
 use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room};
 use crate::exchange::check_binding;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use amqp::{Table, Value};
 
-use super::bounds::EXCHANGES_MAX;
 use super::event::MetadataEvent;
 use super::record::{Binding, ExchangeRecord, QueueId};
+use super::size_limits::EXCHANGES_MAX;
 use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room};
 use crate::arguments::{compare_flag, compare_text, compare_value};

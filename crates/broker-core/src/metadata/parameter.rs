@@ -1,9 +1,9 @@
 //! Runtime parameters: values that components keep here. They are stored and handed out; what they
 //! mean is theirs.
 
-use super::bounds::PARAMETERS_MAX;
 use super::event::MetadataEvent;
 use super::record::Parameter;
+use super::size_limits::PARAMETERS_MAX;
 use super::{Metadata, check_name_length, check_room};
 use crate::names::VhostName;
 use crate::refusal::{Refusal, Result};

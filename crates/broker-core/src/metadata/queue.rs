@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::bounds::QUEUES_MAX;
 use super::change::{QueueDeclaration, QueueDeletion, QueueGone};
 use super::event::MetadataEvent;
 use super::exchange::RESERVED_PREFIX;
@@ -10,6 +9,7 @@ use super::queue_checks::{
     check_equivalence, check_lock, check_properties, condition, group_of, with_type,
 };
 use super::record::{ConnectionId, NodeId, QueueId, QueueRecord};
+use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room, limits};
 use crate::arguments::{check_dead_letter_exchange, check_queue_arguments, queue_kind};

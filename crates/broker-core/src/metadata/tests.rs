@@ -8,7 +8,7 @@ mod queues;
 mod replicas;
 mod routing;
 mod script;
-mod stored;
+mod serialization;
 mod users;
 
 use script::check;

@@ -1,8 +1,8 @@
 //! Users come and go; passwords are known as hashes only.
 
-use super::bounds::USERS_MAX;
 use super::event::MetadataEvent;
 use super::record::{Limits, UserRecord};
+use super::size_limits::USERS_MAX;
 use super::{Metadata, User, check_name_length, check_room};
 use crate::names::UserName;
 use crate::refusal::{Refusal, Result};

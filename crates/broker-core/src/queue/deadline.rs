@@ -1,13 +1,13 @@
 //! What time does to a queue: messages expire, returns come due, deliveries are late, dead
 //! letters are tried again, and an unused queue ends.
 
+use super::consumer_slots::{Lease, NO_LIMIT, Role};
 use super::dispatch::anyone;
 use super::effect::{
     CancelCause, Effect, Effects, Gone, ReturnCause, Settlement, TimedOut, TimeoutAction,
 };
 use super::entry::{EntryId, HolderId};
 use super::handle::Handle;
-use super::leases::{Lease, NO_LIMIT, Role};
 use super::machine::QueueMachine;
 use super::message::State;
 use super::ready::Head;

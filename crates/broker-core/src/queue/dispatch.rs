@@ -1,16 +1,16 @@
 //! Handing messages out: to consumers in turn, or to a channel that asks.
 
+use super::batch_delivery::{Receivers, delivery, last_delivery, note_late};
+use super::consumer_slots::{Lease, NO_LIMIT, Role};
 use super::counts::Amount;
 use super::effect::{Effects, Got, QueueFault};
 use super::entry::{ConsumerId, EntryId, HolderId};
 use super::handle::Handle;
-use super::held::HoldList;
-use super::leases::{Lease, NO_LIMIT, Role};
 use super::machine::{NO_LETTER, QueueMachine, forget_past};
 use super::message::State;
 use super::ready::Head;
-use super::receivers::{Receivers, delivery, last_delivery, note_late};
 use super::table::Place;
+use super::unacked::HoldList;
 use super::{CONSUMERS_PER_QUEUE_MAX, Pause};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;

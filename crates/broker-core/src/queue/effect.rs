@@ -1,7 +1,7 @@
 //! What a queue wants done, and what it is told. Data only.
 
+use super::delivery_history::Past;
 use super::entry::{ConsumerId, EntryId, HolderId};
-use super::past::Past;
 use crate::dead_letter::DeathReason;
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;

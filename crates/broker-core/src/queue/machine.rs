@@ -3,23 +3,23 @@
 //! Every change of a message's state goes through `place_*` and `take_out` here, so that lines,
 //! holds and amounts never disagree. The rules that decide on a move are in the sibling files.
 
+use super::consumer_slots::Leases;
 use super::counts::Amounts;
 use super::dead_letters::DeadLetters;
 use super::delayed::Delayed;
+use super::delivery_history::{Past, Pasts};
 use super::dispatch::anyone;
 use super::effect::{Effect, Effects, Gone};
 use super::entry::EntryId;
-use super::expiring::Expiring;
+use super::expiry_heap::Expiring;
 use super::handle::Handle;
-use super::held::Holds;
-use super::leases::Leases;
 use super::message::{Message, State};
-use super::past::{Past, Pasts};
 use super::ready::Ready;
-use super::rotation::Rotation;
+use super::round_robin::Rotation;
 use super::rules::{OnDeath, Rules};
 use super::single_active::Candidates;
 use super::table::{Place, Table};
+use super::unacked::Holds;
 use crate::dead_letter::DeathReason;
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Timestamp};
@@ -85,7 +85,7 @@ impl<C: Handle> QueueMachine<C> {
             late_from: None,
             last_used: now,
             late_settles: 0,
-            byte_credit: super::leases::NO_LIMIT,
+            byte_credit: super::consumer_slots::NO_LIMIT,
             trimming: false,
             is_suspended: false,
             expiry_told: false,

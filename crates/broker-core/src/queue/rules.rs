@@ -7,9 +7,9 @@ use crate::settings::{
 };
 use crate::time::{Millis, Timestamp};
 
+use super::consumer_slots::NO_LIMIT;
 use super::effect::ReturnCause;
 use super::entry::EntryId;
-use super::leases::NO_LIMIT;
 use super::{QUORUM_PRIORITY_DEFAULT, QUORUM_PRIORITY_MAX};
 
 /// What happens at a length limit.

@@ -1,16 +1,16 @@
 //! How deliveries end: acked, discarded or returned.
 
+use super::consumer_slots::Leases;
 use super::counts::Amount;
+use super::delivery_history::{Attempt, AttemptEnd};
 use super::effect::{DiscardCause, Effect, Effects, Gone, ReturnCause, Settlement};
 use super::entry::{EntryId, HolderId};
 use super::handle::Handle;
-use super::held::Hold;
-use super::leases::Leases;
 use super::machine::{QueueMachine, forget_past};
 use super::message::State;
-use super::past::{Attempt, AttemptEnd};
-use super::rotation::Rotation;
+use super::round_robin::Rotation;
 use super::table::Place;
+use super::unacked::Hold;
 use crate::dead_letter::DeathReason;
 use crate::in_place;
 use crate::settings::QueueKind;

@@ -7,8 +7,8 @@
 
 mod chunk;
 mod ids;
-mod resting;
-mod stretch;
+mod packed;
+mod range;
 #[cfg(test)]
 mod tests;
 
@@ -20,8 +20,8 @@ use super::entry::EntryId;
 use super::handle::Handle;
 use super::message::Message;
 use chunk::Chunk;
-use resting::Resting;
-pub(super) use stretch::Stretch;
+use packed::Resting;
+pub(super) use range::Stretch;
 
 /// Messages per chunk. Small enough that a nearly empty queue costs little, large enough that the
 /// directory is short.

@@ -8,7 +8,7 @@
 //! proof = HMAC-SHA256(secret, role · acceptor's nonce · dialer's nonce · both nodes · version)
 //! ```
 //!
-//! `introduction` continues the handshake.
+//! `identity_exchange` continues the handshake.
 
 use std::fmt;
 use std::io;

@@ -25,8 +25,8 @@ use tokio::time::{self, Instant};
 
 use super::handshake::{self, Secret, Skill, VERSIONS};
 use super::identity::{IdentityError, NodeIdentity};
+use super::identity_exchange::{self, Role};
 use super::incoming::Streams;
-use super::introduction::{self, Role};
 use super::relay::{self, Way};
 use super::security::{Clear, LinkSecurity, LinkStream};
 use super::{Acquaintance, Links, Transport};
@@ -437,7 +437,7 @@ impl Peer {
     ) -> Result<(), LinkError> {
         let LinkTerms { me, secret, .. } = terms;
         let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
-        introduction::exchange(stream, &terms.identity, version, Role::Dialer(*me)).await?;
+        identity_exchange::exchange(stream, &terms.identity, version, Role::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;
         tracing::debug!(node, version, "negotiated the cluster protocol version");
@@ -589,7 +589,8 @@ async fn serve(
         let (from, version) =
             handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
         let role = Role::Acceptor(from);
-        let claim = introduction::exchange(&mut stream, &terms.identity, version, role).await?;
+        let claim =
+            identity_exchange::exchange(&mut stream, &terms.identity, version, role).await?;
         Ok((stream, from, claim))
     };
     let (mut stream, from, _claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)

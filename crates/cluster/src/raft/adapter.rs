@@ -16,11 +16,11 @@ use openraft::{Config, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOErr
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::arriving::Spool;
 use super::group::Shared;
 use super::log::RaftLog;
 use super::network::Network;
 use super::pending::{Outcome, Pending, Source};
+use super::snapshot_receive::Spool;
 use super::types::{
     Chunks, Command, Entry, LogId, Raft, SnapshotMeta, SnapshotSource, StorageError,
     StoredMembership, TypeConfig,

@@ -24,7 +24,7 @@ use storage::{FileId, Position, StreamId};
 
 use super::control::{self, Control};
 use super::network::SnapshotPiece;
-use super::outside::Shown;
+use super::non_member::Shown;
 use super::types::{
     Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

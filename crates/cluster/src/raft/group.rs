@@ -17,18 +17,18 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use super::adapter::{Adapter, Standing};
-use super::alone;
-use super::arriving::Arriving;
+use super::bootstrap::{Founding, Newcomer};
 use super::election::{self, Ear};
 use super::followers::Followers;
+use super::force_new_cluster;
 use super::former_leaders::FormerLeaders;
 use super::forwarding::{Forwarded, Held, Step};
-use super::hand_over::Leave;
 use super::log::{LogDisk, LogNotes, RaftLog};
 use super::network::{Network, Sending};
-use super::newcomer::{Founding, Newcomer};
-use super::outside::{Believed, Outside};
+use super::non_member::{Believed, Outside};
 use super::replay::ReplayedLog;
+use super::snapshot_receive::Arriving;
+use super::transfer::Leave;
 use super::types::{LogId, Raft};
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
@@ -169,7 +169,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             logged.map_err(|error| error.to_string())?;
         }
         if let Beginning::Alone = beginning {
-            let alone = alone::stand_alone(&log, links.node()).await;
+            let alone = force_new_cluster::stand_alone(&log, links.node()).await;
             alone.map_err(|error| error.to_string())?;
         }
         let remembers_nothing = log.is_blank() && !log.is_behind();

@@ -9,14 +9,14 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotRespon
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::arriving::{Arrived, Parts, Spool};
+use super::bootstrap;
 use super::forwarding::{Forwarded, Step};
 use super::group::Shared;
-use super::hand_over;
 use super::network::SnapshotPiece;
-use super::newcomer;
-use super::outside::Shown;
+use super::non_member::Shown;
 use super::pending::{Outcome, Pending, Source};
+use super::snapshot_receive::{Arrived, Parts, Spool};
+use super::transfer;
 use super::types::{Chunks, Command, TypeConfig};
 use super::validation;
 use crate::group::NodeId;
@@ -89,7 +89,7 @@ impl<M: SnapshotMachine> Shared<M> {
             if !is_outvoted && let Err(error) = self.check_history(&raft, &ids).await {
                 return self.log_invalid(from, error);
             }
-            let committed = newcomer::committed(&request);
+            let committed = bootstrap::committed(&request);
             request.leader_commit = validation::commit_of(&request, |index| self.log.log_id(index));
             let answer = raft.append_entries(request).await;
             if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
@@ -101,7 +101,7 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     fn on_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let (request, leave) = match hand_over::read_vote(&frame.body) {
+        let (request, leave) = match transfer::read_vote(&frame.body) {
             Ok(read) => read,
             Err(error) => return garbled(from, &error),
         };

@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use storage::StreamId;
 use tokio::sync::{RwLock, mpsc};
 
-use super::appending::Appending;
 use super::followers::Followers;
-use super::hand_over::Leave;
+use super::inflight_append::Appending;
+use super::transfer::Leave;
 use super::types::{Chunks, SnapshotMeta, TypeConfig, Vote};
 use super::validation::{self, Invalid};
 use crate::group::NodeId;

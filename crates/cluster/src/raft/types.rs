@@ -52,7 +52,7 @@ pub(crate) enum Chunks {
     /// Read from the machine when it is sent.
     Live(Arc<dyn SnapshotSource>),
     /// Arrived whole.
-    Received(super::arriving::Spool),
+    Received(super::snapshot_receive::Spool),
 }
 
 /// A machine that can be read.

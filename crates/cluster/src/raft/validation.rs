@@ -7,8 +7,8 @@
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{EmptyNode, EntryPayload, Membership};
 
-use super::appending::last_of;
 use super::group::Shared;
+use super::inflight_append::last_of;
 use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
@@ -137,7 +137,7 @@ pub(super) fn append_reply(
         AppendEntriesResponse::HigherVote(vote) if vote > request.vote => {
             replied_vote(vote, request.vote).map(AppendEntriesResponse::HigherVote)
         }
-        // Followers never send `PartialSuccess`; `appending` derives it on the leader.
+        // Followers never send `PartialSuccess`; `inflight_append` derives it on the leader.
         _ => Err(Invalid::Reply),
     }
 }

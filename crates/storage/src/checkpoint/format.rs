@@ -10,8 +10,8 @@ use bytes::{Buf, Bytes};
 
 use crate::disk::{DiskFile, read_full_at, write_all_at};
 use crate::error::{During, Result, StorageError};
+use crate::location::{FileId, StoreId, StreamId};
 use crate::options::COUNTER_MAX;
-use crate::place::{FileId, StoreId, StreamId};
 
 /// Version 2 adds the entry of a journal file. It also says that there may be adopted files among the segments,
 /// which a release that knows only version 1 would take for empty ones. Version 3 adds the serial number

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::record::{self, FileHeader, RecordHeader};
 use crate::check::Walk;
 use crate::error::{Result, StorageError};
-use crate::place::{FileId, StreamId};
+use crate::location::{FileId, StreamId};
 
 /// Shows every readable record, and notes every stretch that is not.
 pub(crate) fn walk(

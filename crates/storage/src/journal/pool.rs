@@ -12,14 +12,14 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::blocks::Blocks;
-use super::landmarks::Landmarks;
 use super::record::{self, FileHeader};
+use super::sparse_index::Landmarks;
 use super::sync_times::SyncClock;
-use crate::bell::Bell;
 use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{During, Result};
+use crate::location::{FileId, StreamId};
+use crate::notifier::Bell;
 use crate::options::Options;
-use crate::place::{FileId, StreamId};
 
 const IN_USE: &str = "journal";
 const FREE: &str = "free";

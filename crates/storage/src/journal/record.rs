@@ -5,8 +5,8 @@
 
 use bytes::Buf;
 
+use crate::location::{FileId, StreamId};
 use crate::options::RECORD_BYTES_MAX;
-use crate::place::{FileId, StreamId};
 
 /// Format of files that this release writes, and the newest that it reads.
 pub(crate) const FORMAT: u16 = 1;

@@ -11,11 +11,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::landmarks::Landmarks;
 use super::record::{self, FileHeader, RecordHeader};
+use super::sparse_index::Landmarks;
 use crate::disk::{DiskFile, read_full_at};
 use crate::error::{During, Result, StorageError};
-use crate::place::{FileId, Position, StreamId};
+use crate::location::{FileId, Position, StreamId};
 use crate::recovery::ReplayedRecord;
 
 /// Bytes read in one call, unless a record is larger.

@@ -9,15 +9,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::landmarks::Landmarks;
+use super::append_queue::{Pending, PendingRecord, Taken, Waiting};
 use super::pool::{FreshFile, Pool, SealedFile};
 use super::record::{self, RecordHeader};
-use super::waiting::{Pending, PendingRecord, Taken, Waiting};
+use super::sparse_index::Landmarks;
 use crate::disk::{DiskFile, write_all_at};
 use crate::error::{During, Result, StorageError};
+use crate::location::{FileId, Position, StreamId};
 use crate::manifest::Manifest;
 use crate::owner::{FlushSink, Flushed};
-use crate::place::{FileId, Position, StreamId};
 
 /// A file that was never written to its end grows by steps of this, zeros beyond what is needed, so
 /// that most syncs find the length unchanged and need no commit of the file system's own journal.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 
+use crate::location::{FileId, StoreId};
 use crate::options::COUNTER_MAX;
-use crate::place::{FileId, StoreId};
 
 /// The format that this release writes, and the newest that it reads.
 pub(super) const FORMAT: u16 = 1;

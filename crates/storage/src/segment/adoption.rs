@@ -7,18 +7,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::account::Survey;
+use super::accounting::Survey;
 use super::format::{self, Entry, Records};
 use super::open_files::Key;
+use super::read_buffer::Run;
 use super::reader::SegmentFile;
 use super::records::Stretch;
-use super::run::Run;
 use super::writer::Writer;
 use super::{SegmentStore, Store};
 use crate::disk::write_all_at;
 use crate::error::{During, Result};
 use crate::journal::pool::SealedFile;
-use crate::place::{Location, StoreId};
+use crate::location::{Location, StoreId};
 
 impl SegmentStore {
     /// Whether a file of so many bytes can be a segment. A small one never is, or there would be many.

@@ -9,7 +9,7 @@ use super::records::{self, Stretch};
 use crate::check::Walk;
 use crate::error::{Result, StorageError};
 use crate::journal::record;
-use crate::place::FileId;
+use crate::location::FileId;
 
 /// Shows every readable item, and notes every stretch that is not.
 pub(crate) fn walk(

@@ -4,11 +4,11 @@
 
 use std::sync::atomic::Ordering;
 
-use super::account::Account;
+use super::accounting::Account;
 use super::reader::SegmentFile;
 use super::{RecoveredItem, SegmentStore};
 use crate::error::{During, Result};
-use crate::place::{Location, StoreId};
+use crate::location::{Location, StoreId};
 
 /// However many stores there are, a segment below this is not worth copying.
 const DEAD_BYTES_ALLOWED_MIN: u64 = 256 << 10;

@@ -5,8 +5,8 @@
 
 use bytes::Buf;
 
-use crate::journal::landmarks::Landmarks;
-use crate::place::{FileId, StoreId};
+use crate::journal::sparse_index::Landmarks;
+use crate::location::{FileId, StoreId};
 
 /// Newest format that this release reads.
 pub(super) const FORMAT: u16 = Kind::Adopted as u16;

@@ -10,12 +10,12 @@ use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
+use super::footer_cache::{self, Remembered};
 use super::format::Records;
-use super::remembered::{self, Remembered};
 use crate::disk::{Disk, DiskFile};
 use crate::error::Result;
+use crate::location::StoreId;
 use crate::manifest::{self, ListedSegment, Manifest};
-use crate::place::StoreId;
 
 /// A segment of a store.
 pub(crate) type Key = (StoreId, u32);
@@ -79,7 +79,7 @@ impl OpenFiles {
             is_durable,
             manifest,
             files: Mutex::default(),
-            memory: Arc::new(AtomicU64::new(remembered::ENTRIES_MAX)),
+            memory: Arc::new(AtomicU64::new(footer_cache::ENTRIES_MAX)),
         }
     }
 

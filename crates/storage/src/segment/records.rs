@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::journal::record;
-use crate::place::FileId;
+use crate::location::FileId;
 
 /// What is in a stretch that begins where a record does.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(super) fn hold(records: &[Range<usize>], item: &Range<usize>) -> bool {
 mod tests {
     use super::*;
     use crate::journal::record::RecordHeader;
-    use crate::place::StreamId;
+    use crate::location::StreamId;
 
     const FILE: FileId = FileId(9);
 

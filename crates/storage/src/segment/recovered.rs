@@ -8,7 +8,7 @@ use super::format;
 use super::open_files::{Key, OpenFiles};
 use super::reader::SegmentFile;
 use crate::error::{During, Result};
-use crate::place::{Location, StoreId};
+use crate::location::{Location, StoreId};
 
 /// An item found in the segments of a store after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,14 +7,14 @@ use std::mem;
 use std::sync::Arc;
 
 use super::Item;
+use super::footer_cache::Remembered;
 use super::format::{self, Entry};
 use super::open_files::{Key, OpenFiles};
 use super::reader::{Contents, SegmentFile};
-use super::remembered::Remembered;
 use crate::disk::{DiskFile, write_all_at};
 use crate::error::{During, Result, StorageError};
+use crate::location::{Location, StoreId};
 use crate::options::RECORD_BYTES_MAX;
-use crate::place::{Location, StoreId};
 
 /// Bytes gathered in memory before they are written, while a store has unsynced items.
 const BUFFER_BYTES: usize = 256 * 1024;

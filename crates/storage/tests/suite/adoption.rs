@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::support::disk::{SimulatedDisk, Unsynced};
-use crate::support::running::{DIR, Running};
-use crate::support::shelf::{Command, Contents};
+use crate::support::harness::{DIR, Running};
+use crate::support::model_owner::{Command, Contents};
 use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Found, Options, StorageError, StoreId, check_on};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use storage::{BackupImage, Options, Storage};
 
 use crate::support::disk::SimulatedDisk;
-use crate::support::history::History;
-use crate::support::running::{DIR, Running};
-use crate::support::shelf::{Command, Shelf, model};
+use crate::support::harness::{DIR, Running};
+use crate::support::model_owner::{Command, Shelf, model};
+use crate::support::workload::History;
 use crate::support::{Dice, wait_until};
 
 fn options() -> Options {

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::support::disk::SimulatedDisk;
-use crate::support::running::Running;
-use crate::support::shelf::{Command, STREAM, Shelf, encode};
+use crate::support::harness::Running;
+use crate::support::model_owner::{Command, STREAM, Shelf, encode};
 use crate::support::wait_until;
 use bytes::Bytes;
 use storage::{

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::support::disk::SimulatedDisk;
-use crate::support::running::{DIR, Running};
-use crate::support::shelf::{Command, Contents};
+use crate::support::harness::{DIR, Running};
+use crate::support::model_owner::{Command, Contents};
 use crate::support::sink::Collected;
 use crate::support::wait_until;
 use bytes::Bytes;

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::support::disk::{SimulatedDisk, Unsynced};
-use crate::support::history::History;
-use crate::support::running::{DIR, Running};
-use crate::support::shelf::{Command, STREAM, Shelf, encode, model};
+use crate::support::harness::{DIR, Running};
+use crate::support::model_owner::{Command, STREAM, Shelf, encode, model};
+use crate::support::workload::History;
 use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Options, Storage, StoreId, check_on};

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::support::disk::{SimulatedDisk, Unsynced};
-use crate::support::running::Running;
-use crate::support::shelf::{Command, STREAM, Shelf, encode, model};
+use crate::support::harness::Running;
+use crate::support::model_owner::{Command, STREAM, Shelf, encode, model};
 use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Options, Storage, StorageError, StoreId};

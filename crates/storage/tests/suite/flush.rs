@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::support::disk::SimulatedDisk;
-use crate::support::shelf::{Command, Contents, STREAM, Shelf, encode};
+use crate::support::model_owner::{Command, Contents, STREAM, Shelf, encode};
 use crate::support::sink::Collected;
 use crate::support::wait_until;
 use bytes::Bytes;

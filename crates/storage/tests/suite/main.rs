@@ -7,12 +7,12 @@ mod check;
 mod checkpoints;
 mod compaction;
 mod crash;
+mod deferred_flush;
 mod fixture;
 mod flush;
 mod full_disk;
 mod fuzz;
 mod journal;
-mod kept;
 mod segments;
 #[path = "../support/mod.rs"]
 mod support;

@@ -206,7 +206,7 @@ fn a_segment_goes_when_nothing_in_it_lives_and_not_before() {
     let (storage, recovery) =
         Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
     let (shelf, replayed, _) =
-        crate::support::shelf::Shelf::recover(storage.segments(), recovery, None).unwrap();
+        crate::support::model_owner::Shelf::recover(storage.segments(), recovery, None).unwrap();
     storage.start::<Bytes>(replayed, shelf.clone()).unwrap();
     storage.attach(shelf).unwrap();
     let segments = storage.segments();

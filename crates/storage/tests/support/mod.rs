@@ -4,10 +4,10 @@
 #![allow(dead_code, unreachable_pub)]
 
 pub mod disk;
-pub mod history;
-pub mod running;
-pub mod shelf;
+pub mod harness;
+pub mod model_owner;
 pub mod sink;
+pub mod workload;
 
 /// A small generator of numbers: the same seed, the same run (SplitMix64).
 #[derive(Debug, Clone)]

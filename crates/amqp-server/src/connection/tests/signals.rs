@@ -8,12 +8,12 @@ use bytes::Buf;
 
 use super::client::{Said, capabilities, frame};
 use super::*;
-use crate::client_traits::ClientTraits;
-use crate::ending::End;
+use crate::client_capabilities::ClientTraits;
+use crate::close_reason::End;
+use crate::frame_handler::Serving;
 use crate::handshake::Tuned;
-use crate::out_buffer::OutBuffer;
 use crate::outbox::FrameOutbox;
-use crate::serving::Serving;
+use crate::write_buffer::OutBuffer;
 
 /// A connection without a socket, with channel 1 open.
 struct Bare {

@@ -6,7 +6,7 @@ use super::super::entry::EntryId;
 use super::super::handle::Handle;
 use super::super::message::Message;
 use super::PACK_BELOW;
-use super::resting::Resting;
+use super::packed::Resting;
 use crate::in_place;
 
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use amqp::{FrameDecoder, FrameFault, FrameKind, Method, MethodFault, ProtocolHea
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::HandshakeFault;
-use crate::input::Input;
+use crate::read_buffer::Input;
 
 /// A socket before its connection is open.
 pub(super) struct Wire<R, W> {

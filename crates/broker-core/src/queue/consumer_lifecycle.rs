@@ -1,13 +1,13 @@
 //! Who is served: consumers come, pause and go.
 
 use super::consumer::{Consumer, ConsumerState, ConsumerView, Pause};
+use super::consumer_slots::{Lease, NO_LIMIT, Role};
 use super::effect::{Effects, QueueFault, ReturnCause, Settlement};
 use super::entry::{ConsumerId, HolderId};
 use super::handle::Handle;
-use super::held::HoldList;
-use super::leases::{Lease, NO_LIMIT, Role};
 use super::machine::QueueMachine;
 use super::table::Place;
+use super::unacked::HoldList;
 use super::{CONSUMERS_PER_QUEUE_MAX, QUORUM_UNLIMITED_PREFETCH};
 use crate::settings::QueueKind;
 use crate::time::Timestamp;

@@ -36,7 +36,7 @@ pub(crate) struct Poured {
     pub(crate) publishes: u32,
     /// With these, so many wait for a confirm.
     pub(crate) unconfirmed: u64,
-    /// Whether the client writes them in small pieces (`pace`). Who writes large ones gains nothing.
+    /// Whether the client writes them in small pieces (`read_delay`). Who writes large ones gains nothing.
     pub(crate) is_hasty: bool,
 }
 

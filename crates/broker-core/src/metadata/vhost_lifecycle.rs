@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use amqp::Table;
 
-use super::bounds::{EXCHANGES_MAX, VHOSTS_MAX};
 use super::event::MetadataEvent;
 use super::record::{ExchangeRecord, VhostRecord};
+use super::size_limits::{EXCHANGES_MAX, VHOSTS_MAX};
 use super::vhost::Vhost;
 use super::{Metadata, QueueGone};
 use crate::exchange::ExchangeKind;

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use crate::error::Result;
+use crate::location::{Location, StoreId, Tier};
 use crate::owner::{LiveItem, Owner};
-use crate::place::{Location, StoreId, Tier};
 use crate::segment::{Item, RecoveredItem, Run, SegmentStore};
 
 /// Item bytes after which the segments are synced and the owner is told, so that memory is given back

@@ -3,18 +3,18 @@
 //! Changes all that a delivery changes but the line of ready messages; does not know which messages are next.
 
 use super::Pause;
+use super::consumer_slots::{Leases, NO_LIMIT};
 use super::counts::Amount;
+use super::delivery_history::Pasts;
 use super::dispatch::Step;
 use super::effect::{Delivery, Effect, Effects};
 use super::entry::{ConsumerId, EntryId, HolderId};
 use super::handle::Handle;
-use super::held::Holds;
-use super::leases::{Leases, NO_LIMIT};
 use super::machine::forget_past;
 use super::message::{Message, State};
-use super::past::Pasts;
-use super::rotation::Rotation;
+use super::round_robin::Rotation;
 use super::table::{Place, Stretch};
+use super::unacked::Holds;
 use crate::in_place;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;

@@ -9,8 +9,8 @@ use smallvec::SmallVec;
 
 use super::consumer::{Consumer, Pause};
 use super::entry::{ConsumerId, HolderId};
-use super::held::HoldList;
-use super::rotation::Neighbours;
+use super::round_robin::Neighbours;
+use super::unacked::HoldList;
 use crate::names::ConsumerTag;
 
 /// No limit, of credit or of time.

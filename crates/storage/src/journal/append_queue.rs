@@ -11,8 +11,8 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{Payload, record};
 use crate::error::{AppendError, Poisoned};
+use crate::location::StreamId;
 use crate::owner::FlushSink;
-use crate::place::StreamId;
 
 /// A record or marker that is appended and not reported yet.
 pub(super) struct Pending<T> {

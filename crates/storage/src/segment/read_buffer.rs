@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{format, records};
-use crate::place::Location;
+use crate::location::Location;
 
 /// A stretch of a segment in memory.
 #[derive(Debug, Clone)]

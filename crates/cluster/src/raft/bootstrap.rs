@@ -91,7 +91,7 @@ fn are_all_members(answers: &[Recalled], asker: NodeId) -> bool {
 }
 
 /// Whether somebody has followed a leader of whom a log that ends there knows nothing, not even as a member. Then the group
-/// lives on elsewhere, and these members have only dropped the entries that removed them (`outside`).
+/// lives on elsewhere, and these members have only dropped the entries that removed them (`non_member`).
 fn has_moved_on(
     mut votes: impl Iterator<Item = Vote>,
     last: Option<LogId>,

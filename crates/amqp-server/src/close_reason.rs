@@ -4,7 +4,7 @@ use std::fmt;
 
 use broker_core::Refusal;
 
-use crate::fault::{MethodId, ProtocolFault};
+use crate::protocol_error::{MethodId, ProtocolFault};
 use crate::reply::Close;
 
 /// How a connection ends.

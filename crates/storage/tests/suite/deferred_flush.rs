@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::support::shelf::{Command, STREAM, Shelf, encode};
+use crate::support::model_owner::{Command, STREAM, Shelf, encode};
 use crate::support::wait_until;
 use bytes::Bytes;
 use storage::{Journal, Options, Storage, StoreId};

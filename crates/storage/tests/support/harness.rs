@@ -7,7 +7,7 @@ use bytes::Bytes;
 use storage::{Journal, Options, Storage};
 
 use super::disk::SimulatedDisk;
-use super::shelf::{Command, STREAM, Shelf, encode};
+use super::model_owner::{Command, STREAM, Shelf, encode};
 use super::wait_until;
 
 pub const DIR: &str = "/data";

@@ -6,7 +6,7 @@ use std::io;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
 use crate::certificate::PeerCertificate;
-use crate::commands::{END_ENTITY, NEW_CERTIFICATE, NEW_CRL, Reissue};
+use crate::openssl_commands::{END_ENTITY, NEW_CERTIFICATE, NEW_CRL, Reissue};
 
 /// Most characters of a subject or issuer in a message. The peer chooses these names.
 const NAME_CHARACTERS_MAX: usize = 256;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use storage::StoreId;
 
 use super::Dice;
-use super::shelf::{Command, model};
+use super::model_owner::{Command, model};
 
 /// Everything that was ever asked for, whichever part of it survived so far.
 #[derive(Debug)]

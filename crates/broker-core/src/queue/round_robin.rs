@@ -5,7 +5,7 @@
 //! puts it back, at the end. Those of one priority are a ring through their leases, so that each
 //! may leave from where it stands.
 
-use super::leases::Leases;
+use super::consumer_slots::Leases;
 
 /// Who stands next to a lease in its ring; itself, if it is alone.
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,7 @@ use broker_core::settings::{Overflow, QueueKind, QueueSettings};
 use broker_core::time::{Millis, Timestamp};
 use proptest::sample::Index;
 
-use super::naive::{Call, Client, Item, Naive, Where};
+use super::reference::{Call, Client, Item, Naive, Where};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Op {

@@ -15,14 +15,14 @@ use broker_core::{ExchangeName, Refusal};
 
 use crate::assembler::{self, Assembly, PublishCall, Step};
 use crate::channel_table::{ChannelTable, Slot};
-use crate::client_traits::ClientTraits;
-use crate::ending::{Cause, End, Failure};
-use crate::fault::{MethodId, ProtocolFault};
+use crate::client_capabilities::ClientTraits;
+use crate::close_reason::{Cause, End, Failure};
+use crate::frame_run::Sequel;
 use crate::handshake::Tuned;
-use crate::in_a_row::Sequel;
 use crate::options::{AmqpServerOptions, MESSAGE_SIZE_CEILING};
 use crate::outbox::FrameOutbox;
 use crate::partial_messages::PartialMessages;
+use crate::protocol_error::{MethodId, ProtocolFault};
 use crate::reply::{self, Close};
 use crate::stalled_bodies::STALL_TIME;
 
