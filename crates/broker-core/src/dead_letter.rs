@@ -1,9 +1,11 @@
 //! Dead letters: of what messages die, and the history that they carry.
 
+mod attempts;
 mod history;
 
 use serde::{Deserialize, Serialize};
 
+pub use attempts::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, Past, REASON_BYTES_MAX};
 pub use history::{Death, bury, history_bytes, is_cycle};
 
 /// Of what a message died.

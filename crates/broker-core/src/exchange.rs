@@ -15,10 +15,6 @@ use crate::arguments::show_value;
 use crate::refusal::{BindingFault, ExchangeArgumentFault, Refusal};
 use crate::settings::QueueKind;
 
-/// Most `#` words in a topic binding key.
-// rabbitmq: 4.3.5, topic binding keys
-pub const TOPIC_HASHES_MAX: usize = 2;
-
 /// Messages that a recent-history exchange keeps when nothing says otherwise.
 pub const RECENT_HISTORY_LENGTH_DEFAULT: u32 = 20;
 

@@ -11,7 +11,9 @@ pub mod definitions;
 pub mod exchange;
 pub mod expiration;
 pub mod flow;
+mod ids;
 pub mod in_place;
+mod message_view;
 pub mod metadata;
 pub mod names;
 pub mod pattern;
@@ -22,9 +24,13 @@ pub mod rate;
 pub mod refusal;
 pub mod router;
 pub mod settings;
+mod settlement;
 pub mod storable;
 pub mod term;
 pub mod time;
+
+#[cfg(test)]
+mod tests;
 
 pub use metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
 pub use names::{ConsumerTag, ExchangeName, QueueName, UserName, VhostName};

@@ -46,13 +46,17 @@ pub use limits::TenantCounts;
 pub use nodes::Roster;
 pub use pattern_cost::{NewPatterns, SLOW_NAMES_MAX};
 pub use record::{
-    Binding, ConnectionId, Destination, ExchangeRecord, Limits, NodeId, Parameter,
-    PermissionRecord, QueueId, QueueRecord, TopicPermissionRecord, UserRecord, VhostRecord,
+    Binding, Destination, ExchangeRecord, Limits, Parameter, PermissionRecord, QueueRecord,
+    TopicPermissionRecord, UserRecord, VhostRecord,
 };
-pub use size_limits::*;
+pub use size_limits::{
+    BINDINGS_MAX, EXCHANGES_MAX, PARAMETERS_MAX, QUEUES_MAX, USERS_MAX, VHOSTS_MAX,
+};
 pub use snapshot::MetadataSnapshot;
 pub use vhost::Vhost;
 pub(crate) use vhost_lifecycle::is_standard_exchange;
+
+pub use crate::ids::{ConnectionId, NodeId, QueueId};
 
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
 use crate::refusal::{Refusal, Result};

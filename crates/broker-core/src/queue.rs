@@ -44,17 +44,18 @@ mod script;
 
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 pub use counts::QueueCounts;
-pub use delivery_history::{
-    ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, PASTS_KEPT_MAX, Past, REASON_BYTES_MAX,
-};
+pub use delivery_history::PASTS_KEPT_MAX;
 pub use dispatch::{DispatchBudget, DispatchEnd};
 pub use effect::{
-    CancelCause, Delivery, DiscardCause, Effect, Effects, Gone, Got, QueueFault, RefusedBecause,
-    ReturnCause, Settlement, TimedOut, TimeoutAction,
+    CancelCause, Delivery, Effect, Effects, Gone, Got, QueueFault, RefusedBecause, TimedOut,
+    TimeoutAction,
 };
 pub use entry::{ConsumerId, Entry, EntryId, EntryState, EntryView, HolderId, Row};
 pub use handle::Handle;
 pub use machine::QueueMachine;
+
+pub use crate::dead_letter::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, Past, REASON_BYTES_MAX};
+pub use crate::settlement::{DiscardCause, ReturnCause, Settlement};
 
 /// Priority levels of a quorum queue: 0 to 31; higher numbers count as the highest.
 // rabbitmq: queues, priorities

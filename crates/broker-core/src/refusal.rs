@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 pub use code::{Fault, RefusalCode, Scope};
 pub use details::{
     ArgumentFault, BindingFault, DeclareDifference, DeleteCondition, ExchangeArgumentFault,
-    ExpirationFault, LimitFault, Permission, PolicyFault, Resource, ResourceKind, Tenant,
-    TenantThing,
+    ExpirationFault, LimitFault, Permission, PolicyFault, Resource, ResourceKind, TOPIC_HASHES_MAX,
+    Tenant, TenantThing,
 };
 
-use crate::metadata::NodeId;
+use crate::ids::NodeId;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::settings::QueueKind;
 

@@ -10,13 +10,13 @@ use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 
 pub use explain::{RouteStep, Via};
-pub use request::{
-    LazyMessage, MessageView, NoMessage, RouteRequest, bcc_keys, carbon_copy_keys,
-    has_carbon_copies,
-};
+pub use request::{RouteRequest, bcc_keys, carbon_copy_keys, has_carbon_copies};
+
+pub use crate::message_view::{LazyMessage, MessageView, NoMessage};
 
 use crate::exchange::table::{ExchangeSlot, Probe, Target, Targets};
-use crate::metadata::{Exchange, QueueId, Vhost};
+use crate::ids::QueueId;
+use crate::metadata::{Exchange, Vhost};
 use crate::names::{ExchangeName, NAME_BYTES_MAX, QueueName};
 use crate::refusal::{Refusal, Result};
 

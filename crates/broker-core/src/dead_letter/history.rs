@@ -7,9 +7,8 @@
 
 use amqp::{Properties, PropertiesBuilder, Table, TableError, Value};
 
-use super::DeathReason;
-use crate::queue::Past;
-use crate::router::MessageView;
+use super::{DeathReason, Past};
+use crate::message_view::MessageView;
 use crate::time::Timestamp;
 
 const HISTORY: &str = "x-death";
@@ -222,7 +221,8 @@ pub fn is_cycle(message: &dyn MessageView, queue: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::{Attempt, AttemptEnd, DiscardCause};
+    use crate::dead_letter::{Attempt, AttemptEnd};
+    use crate::settlement::DiscardCause;
 
     fn death<'a>(queue: &'a str, reason: DeathReason, second: u64) -> Death<'a> {
         Death {

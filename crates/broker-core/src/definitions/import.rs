@@ -13,8 +13,9 @@ use super::{
     VhostMetadata,
 };
 use crate::arguments::QUEUE_TYPE;
+use crate::ids::NodeId;
 use crate::metadata::{
-    Destination, Metadata, MetadataChange, NodeId, QueueDeclaration, Vhost, VhostRecord,
+    Destination, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
     is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};

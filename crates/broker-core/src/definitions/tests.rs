@@ -3,7 +3,8 @@
 use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::metadata::{ConnectionId, Defaults, Metadata, MetadataChange, NodeId};
+use crate::ids::{ConnectionId, NodeId};
+use crate::metadata::{Defaults, Metadata, MetadataChange};
 use crate::settings::QueueKind;
 
 fn exporter() -> Exporter {

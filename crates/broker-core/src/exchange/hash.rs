@@ -8,8 +8,8 @@ use rustc_hash::FxHashSet;
 
 use super::HashSource;
 use super::table::Target;
+use crate::message_view::MessageView;
 use crate::refusal::BindingFault;
-use crate::router::MessageView;
 
 /// Heaviest weight of one binding.
 const WEIGHT_MAX: u32 = u32::MAX;

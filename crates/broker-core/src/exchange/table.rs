@@ -11,8 +11,8 @@ use super::hash::{ConsistentHash, ModulusHash};
 use super::headers::{HeadersMatch, HeadersTable};
 use super::topic::TopicTrie;
 use super::{ExchangeKind, HashSource};
-use crate::metadata::QueueId;
-use crate::router::MessageView;
+use crate::ids::QueueId;
+use crate::message_view::MessageView;
 
 /// The place of an exchange in its vhost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -7,9 +7,8 @@
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
-use super::TOPIC_HASHES_MAX;
 use super::table::{Target, TargetSet, Targets};
-use crate::refusal::BindingFault;
+use crate::refusal::{BindingFault, TOPIC_HASHES_MAX};
 
 const STAR: &[u8] = b"*";
 const HASH: &[u8] = b"#";

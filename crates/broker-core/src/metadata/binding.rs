@@ -6,12 +6,13 @@ use amqp::Table;
 
 use super::event::MetadataEvent;
 use super::exchange::check_not_default;
-use super::record::{Binding, ConnectionId, Destination};
+use super::record::{Binding, Destination};
 use super::size_limits::BINDINGS_MAX;
 use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room};
 use crate::exchange::check_binding;
 use crate::exchange::table::{ExchangeSlot, Target};
+use crate::ids::ConnectionId;
 use crate::names::{ExchangeName, VhostName};
 use crate::refusal::{Refusal, Result};
 use crate::settings::QueueKind;

@@ -7,7 +7,8 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::Defaults;
-use super::record::{ConnectionId, Destination, NodeId, QueueId, VhostRecord};
+use super::record::{Destination, VhostRecord};
+use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
 use crate::term::Term;

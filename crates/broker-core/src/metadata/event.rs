@@ -6,7 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::change::QueueGone;
-use super::record::{Binding, ExchangeRecord, NodeId, QueueRecord};
+use super::record::{Binding, ExchangeRecord, QueueRecord};
+use crate::ids::NodeId;
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::PolicyScope;
 

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use amqp::{Table, Value};
 
 use super::event::MetadataEvent;
-use super::record::{Binding, ExchangeRecord, QueueId};
+use super::record::{Binding, ExchangeRecord};
 use super::size_limits::EXCHANGES_MAX;
 use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room};
 use crate::arguments::{compare_flag, compare_text, compare_value};
 use crate::exchange::{ALTERNATE_EXCHANGE, ArgumentProblem, ExchangeKind, check_arguments};
+use crate::ids::QueueId;
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::Policy;
 use crate::refusal::{Refusal, Resource, ResourceKind, Result};

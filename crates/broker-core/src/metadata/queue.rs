@@ -8,11 +8,12 @@ use super::exchange::RESERVED_PREFIX;
 use super::queue_checks::{
     check_equivalence, check_lock, check_properties, condition, group_of, with_type,
 };
-use super::record::{ConnectionId, NodeId, QueueId, QueueRecord};
+use super::record::QueueRecord;
 use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
 use super::{Metadata, check_name_length, check_room, limits};
 use crate::arguments::{check_dead_letter_exchange, check_queue_arguments, queue_kind};
+use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{UserName, VhostName};
 use crate::refusal::{Refusal, ResourceKind, Result};
 use crate::settings::QueueKind;

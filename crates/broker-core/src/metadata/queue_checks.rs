@@ -4,11 +4,12 @@
 use amqp::{Table, Value};
 
 use super::change::{QueueDeclaration, QueueDeletion};
-use super::record::{QueueId, QueueRecord};
+use super::record::QueueRecord;
 use crate::arguments::{
     QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR, QUEUE_TYPE, compare_flag, compare_value,
     compared_arguments, is_same_argument, locator,
 };
+use crate::ids::QueueId;
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
 

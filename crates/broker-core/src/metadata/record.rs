@@ -2,7 +2,6 @@
 //! knowledge, how messages are routed over them the exchange's.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use amqp::{Table, Value};
@@ -10,40 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::arguments::DEAD_LETTER_ROUTING_KEY;
 use crate::exchange::ExchangeKind;
+use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::pattern::Pattern;
 use crate::refusal::ResourceKind;
 use crate::settings::{QueueKind, QueueSettings};
 use crate::term::Term;
-
-/// A queue for its whole life: a name that is declared again gets another id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct QueueId(pub u64);
-
-/// A client connection. Unique in the cluster; given by the broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ConnectionId(pub u64);
-
-/// A node of the cluster. Given by the broker; 0 where there is one node only.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
-)]
-#[serde(transparent)]
-pub struct NodeId(pub u64);
-
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl fmt::Display for QueueId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// A declared queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

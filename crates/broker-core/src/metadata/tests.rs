@@ -1,14 +1,5 @@
-//! The topology told in stories: see `script` for the words.
+//! Tests of the metadata alone. Those that also route messages are in the `tests` module of the
+//! crate.
 
-mod bindings;
-mod exchanges;
-mod policies;
 mod policy_cost;
-mod queues;
-mod replicas;
-mod routing;
-mod script;
 mod serialization;
-mod users;
-
-use script::check;

@@ -11,9 +11,10 @@ use rustc_hash::FxHashMap;
 
 use super::exchange_bindings::{Exchange, Incoming};
 use super::record::{
-    Binding, Destination, ExchangeRecord, Limits, Parameter, QueueId, QueueRecord, VhostRecord,
+    Binding, Destination, ExchangeRecord, Limits, Parameter, QueueRecord, VhostRecord,
 };
 use crate::exchange::table::{ExchangeSlot, Target};
+use crate::ids::QueueId;
 use crate::names::{ExchangeName, QueueName, VhostName};
 use crate::policy::{Definition, PolicyList, PolicyOrigin, PolicyScope};
 

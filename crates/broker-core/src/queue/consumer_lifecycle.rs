@@ -2,7 +2,7 @@
 
 use super::consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 use super::consumer_slots::{Lease, NO_LIMIT, Role};
-use super::effect::{Effects, QueueFault, ReturnCause, Settlement};
+use super::effect::{Effects, QueueFault};
 use super::entry::{ConsumerId, HolderId};
 use super::handle::Handle;
 use super::machine::QueueMachine;
@@ -10,6 +10,7 @@ use super::table::Place;
 use super::unacked::HoldList;
 use super::{CONSUMERS_PER_QUEUE_MAX, QUORUM_UNLIMITED_PREFETCH};
 use crate::settings::QueueKind;
+use crate::settlement::{ReturnCause, Settlement};
 use crate::time::Timestamp;
 
 impl<C: Handle> QueueMachine<C> {

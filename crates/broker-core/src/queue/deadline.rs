@@ -3,9 +3,7 @@
 
 use super::consumer_slots::{Lease, NO_LIMIT, Role};
 use super::dispatch::anyone;
-use super::effect::{
-    CancelCause, Effect, Effects, Gone, ReturnCause, Settlement, TimedOut, TimeoutAction,
-};
+use super::effect::{CancelCause, Effect, Effects, Gone, TimedOut, TimeoutAction};
 use super::entry::{EntryId, HolderId};
 use super::handle::Handle;
 use super::machine::QueueMachine;
@@ -15,6 +13,7 @@ use super::table::{Place, Table};
 use super::{Pause, WORK_PER_CALL_MAX};
 use crate::dead_letter::DeathReason;
 use crate::settings::{ConsumerTimeoutAction, QueueKind};
+use crate::settlement::{ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
 impl<C: Handle> QueueMachine<C> {

@@ -4,87 +4,20 @@
 //! Known to the leader only and gone with a restart: counts that rules depend on are the
 //! messages' own. Only messages that somebody held are in here, and no more than a bound.
 
-use std::sync::Arc;
-
 use rustc_hash::FxHashMap;
-use smallvec::SmallVec;
 
-use super::effect::{DiscardCause, ReturnCause};
 use super::entry::{ConsumerId, HolderId};
 use super::table::Place;
+use crate::dead_letter::{Attempt, Past, REASON_BYTES_MAX};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
-
-/// Attempts of a message that are remembered, the last ones.
-pub const ATTEMPTS_KEPT_MAX: usize = 8;
 
 /// Messages of one queue whose past is remembered at a time: 10 MiB at most. Others are treated
 /// as if nothing had happened to them.
 pub const PASTS_KEPT_MAX: usize = 1 << 16;
 
-/// Bytes of an application's reason.
-pub const REASON_BYTES_MAX: usize = 1024;
-
 /// The time in which returns are counted for a poison loop, in milliseconds.
 const POISON_LOOP_WINDOW_MS: u64 = 60_000;
-
-/// How one delivery of a message ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum AttemptEnd {
-    /// It came back.
-    Returned(ReturnCause),
-    /// It was not wanted.
-    Discarded(DiscardCause),
-}
-
-impl AttemptEnd {
-    /// The word in dead letters.
-    pub fn name(self) -> &'static str {
-        match self {
-            AttemptEnd::Returned(ReturnCause::Nack) => "nack",
-            AttemptEnd::Returned(ReturnCause::Reject) => "reject",
-            AttemptEnd::Returned(ReturnCause::Recover) => "recover",
-            AttemptEnd::Returned(ReturnCause::Timeout) => "timeout",
-            AttemptEnd::Returned(ReturnCause::ChannelClosed) => "channel-closed",
-            AttemptEnd::Returned(ReturnCause::ConnectionLost) => "connection-lost",
-            AttemptEnd::Returned(ReturnCause::NodeDown) => "node-down",
-            AttemptEnd::Discarded(DiscardCause::Nack) => "nack-discard",
-            AttemptEnd::Discarded(DiscardCause::Reject) => "reject-discard",
-        }
-    }
-}
-
-/// One delivery of a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attempt {
-    /// When it was handed out.
-    pub since: Timestamp,
-    /// When it ended.
-    pub until: Timestamp,
-    /// How.
-    pub end: AttemptEnd,
-}
-
-/// What a message went through, as its dead letter tells it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Past {
-    /// The last attempts, oldest first; at most `ATTEMPTS_KEPT_MAX`.
-    pub attempts: SmallVec<[Attempt; 2]>,
-    /// The consumer of the last one; none when it was fetched.
-    pub consumer: Option<ConsumerTag>,
-    /// What the application said of it; at most `REASON_BYTES_MAX`.
-    pub reason: Option<Arc<str>>,
-}
-
-impl Past {
-    fn add(&mut self, attempt: Attempt, consumer: Option<ConsumerTag>) {
-        if self.attempts.len() == ATTEMPTS_KEPT_MAX {
-            self.attempts.remove(0);
-        }
-        self.attempts.push(attempt);
-        self.consumer = consumer;
-    }
-}
 
 /// Whose return it was.
 pub(super) type Giver = (HolderId, Option<ConsumerId>);
@@ -216,21 +149,6 @@ mod tests {
             assert_eq!(told(&mut returns, at, BY_ANOTHER), None);
         }
         assert_eq!(told(&mut returns, 60_300, BY_ANOTHER), Some(3));
-    }
-
-    #[test]
-    fn only_the_last_attempts_are_kept() {
-        let mut past = Past::default();
-        for at in 0..20 {
-            let attempt = Attempt {
-                since: Timestamp(at),
-                until: Timestamp(at + 1),
-                end: AttemptEnd::Returned(ReturnCause::Nack),
-            };
-            past.add(attempt, None);
-        }
-        assert_eq!(past.attempts.len(), ATTEMPTS_KEPT_MAX);
-        assert_eq!(past.attempts[0].since, Timestamp(12));
     }
 
     #[test]

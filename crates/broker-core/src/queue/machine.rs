@@ -7,7 +7,7 @@ use super::consumer_slots::Leases;
 use super::counts::Amounts;
 use super::dead_letters::DeadLetters;
 use super::delayed::Delayed;
-use super::delivery_history::{Past, Pasts};
+use super::delivery_history::Pasts;
 use super::dispatch::anyone;
 use super::effect::{Effect, Effects, Gone};
 use super::entry::EntryId;
@@ -20,7 +20,7 @@ use super::rules::{OnDeath, Rules};
 use super::single_active::Candidates;
 use super::table::{Place, Table};
 use super::unacked::Holds;
-use crate::dead_letter::DeathReason;
+use crate::dead_letter::{DeathReason, Past};
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Timestamp};
 

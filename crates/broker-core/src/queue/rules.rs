@@ -8,9 +8,9 @@ use crate::settings::{
 use crate::time::{Millis, Timestamp};
 
 use super::consumer_slots::NO_LIMIT;
-use super::effect::ReturnCause;
 use super::entry::EntryId;
 use super::{QUORUM_PRIORITY_DEFAULT, QUORUM_PRIORITY_MAX};
+use crate::settlement::ReturnCause;
 
 /// What happens at a length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,7 @@
 
 use super::consumer_slots::Leases;
 use super::counts::Amount;
-use super::delivery_history::{Attempt, AttemptEnd};
-use super::effect::{DiscardCause, Effect, Effects, Gone, ReturnCause, Settlement};
+use super::effect::{Effect, Effects, Gone};
 use super::entry::{EntryId, HolderId};
 use super::handle::Handle;
 use super::machine::{QueueMachine, forget_past};
@@ -11,9 +10,10 @@ use super::message::State;
 use super::round_robin::Rotation;
 use super::table::Place;
 use super::unacked::Hold;
-use crate::dead_letter::DeathReason;
+use crate::dead_letter::{Attempt, AttemptEnd, DeathReason};
 use crate::in_place;
 use crate::settings::QueueKind;
+use crate::settlement::{DiscardCause, ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
 impl<C: Handle> QueueMachine<C> {

@@ -9,6 +9,10 @@ use crate::names::{UserName, VhostName};
 use crate::settings::QueueKind;
 use crate::term::{Binary, Term};
 
+/// Most `#` words in a topic binding key.
+// rabbitmq: 4.3.5, topic binding keys
+pub const TOPIC_HASHES_MAX: usize = 2;
+
 /// What may be done to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -222,7 +226,7 @@ pub enum BindingFault {
     /// More `#` words than the trie walks in bounded time.
     #[error(
         "Topic binding key '{key}' uses {count} '#' wildcards, at most {} are allowed",
-        crate::exchange::TOPIC_HASHES_MAX
+        TOPIC_HASHES_MAX
     )]
     TooManyHashes { key: Box<str>, count: usize },
     /// A weight that is no integer.

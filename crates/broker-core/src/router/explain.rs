@@ -12,7 +12,8 @@ use crate::exchange::ExchangeKind;
 use crate::exchange::headers::HeadersMatch;
 use crate::exchange::table::Target;
 use crate::exchange::topic::key_matches;
-use crate::metadata::{Binding, Exchange, QueueId, Vhost};
+use crate::ids::QueueId;
+use crate::metadata::{Binding, Exchange, Vhost};
 use crate::names::ExchangeName;
 use crate::refusal::Result;
 

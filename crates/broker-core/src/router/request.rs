@@ -1,11 +1,10 @@
 //! What routing wants to know of a message: its exchange, its keys, and on demand its headers.
 
-use std::cell::OnceCell;
-
 use amqp::{Properties, Table, Value};
 use smallvec::SmallVec;
 
-use crate::metadata::QueueId;
+use crate::ids::QueueId;
+use crate::message_view::MessageView;
 use crate::refusal::{Refusal, Result};
 
 const CARBON_COPY: &str = "CC";
@@ -47,95 +46,6 @@ impl<'a> RouteRequest<'a> {
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &'a [u8]> {
         std::iter::once(self.routing_key).chain(self.extra_keys.iter().copied())
-    }
-}
-
-/// What bindings can look at beside the key.
-pub trait MessageView {
-    /// The headers, decoded on first use; `None` when the message has none.
-    fn headers(&self) -> Option<&Table>;
-    /// The `message_id` property.
-    fn message_id(&self) -> Option<&[u8]>;
-    /// The `correlation_id` property.
-    fn correlation_id(&self) -> Option<&[u8]>;
-    /// The `timestamp` property, in seconds.
-    fn timestamp(&self) -> Option<u64>;
-}
-
-/// A property block whose headers are decoded when somebody asks, once.
-pub struct LazyMessage<'a> {
-    properties: Properties<'a>,
-    headers: OnceCell<Option<Table>>,
-}
-
-impl<'a> LazyMessage<'a> {
-    /// Looks at a block that has been validated.
-    pub fn new(properties: Properties<'a>) -> Self {
-        Self {
-            properties,
-            headers: OnceCell::new(),
-        }
-    }
-}
-
-impl MessageView for LazyMessage<'_> {
-    fn headers(&self) -> Option<&Table> {
-        self.headers
-            .get_or_init(|| self.properties.headers().ok().flatten())
-            .as_ref()
-    }
-
-    fn message_id(&self) -> Option<&[u8]> {
-        self.properties.message_id()
-    }
-
-    fn correlation_id(&self) -> Option<&[u8]> {
-        self.properties.correlation_id()
-    }
-
-    fn timestamp(&self) -> Option<u64> {
-        self.properties.timestamp()
-    }
-}
-
-/// A message without properties.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NoMessage;
-
-impl MessageView for NoMessage {
-    fn headers(&self) -> Option<&Table> {
-        None
-    }
-
-    fn message_id(&self) -> Option<&[u8]> {
-        None
-    }
-
-    fn correlation_id(&self) -> Option<&[u8]> {
-        None
-    }
-
-    fn timestamp(&self) -> Option<u64> {
-        None
-    }
-}
-
-/// A message that is nothing but headers.
-impl MessageView for Table {
-    fn headers(&self) -> Option<&Table> {
-        Some(self)
-    }
-
-    fn message_id(&self) -> Option<&[u8]> {
-        None
-    }
-
-    fn correlation_id(&self) -> Option<&[u8]> {
-        None
-    }
-
-    fn timestamp(&self) -> Option<u64> {
-        None
     }
 }
 

@@ -1,6 +1,6 @@
 //! What routing takes from a message.
 
-use amqp::{PropertiesBuilder, Table, Value};
+use amqp::{Table, Value};
 
 use super::*;
 
@@ -33,20 +33,4 @@ fn carbon_copies_that_are_no_array_are_refused() {
         refusal.to_string(),
         "invalid message: {unacceptable_type_in_header,\"BCC\",bool}"
     );
-}
-
-#[test]
-fn a_lazy_message_shows_its_properties() {
-    let raw = PropertiesBuilder::new()
-        .headers(&headers("h", Value::I32(1)))
-        .message_id("m")
-        .correlation_id("c")
-        .timestamp(7)
-        .build();
-    let message = LazyMessage::new(amqp::Properties::parse(&raw).unwrap());
-    assert_eq!(message.headers().unwrap().get("h"), Some(&Value::I32(1)));
-    assert_eq!(message.message_id(), Some(&b"m"[..]));
-    assert_eq!(message.correlation_id(), Some(&b"c"[..]));
-    assert_eq!(message.timestamp(), Some(7));
-    assert_eq!(LazyMessage::new(amqp::Properties::empty()).headers(), None);
 }

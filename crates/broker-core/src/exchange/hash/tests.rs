@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use amqp::Table;
 
 use super::*;
-use crate::metadata::QueueId;
-use crate::router::NoMessage;
+use crate::ids::QueueId;
+use crate::message_view::NoMessage;
 
 fn queue(number: u64) -> Target {
     Target::Queue(QueueId(number))

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::metadata::QueueId;
+use crate::ids::QueueId;
 
 fn queue(number: usize) -> Target {
     Target::Queue(QueueId(number as u64))

@@ -1,0 +1,14 @@
+//! Tests that span several modules: they change the metadata, then route messages through it or
+//! read the resulting settings. Most are written in the command language of `script`.
+
+mod bindings;
+mod exchanges;
+mod policies;
+mod queue_arguments;
+mod queues;
+mod replicas;
+mod routing;
+mod script;
+mod users;
+
+use script::check;
