@@ -5,21 +5,19 @@
 //! way its cause deserves. Frames are understood in `frame_handler`; writing is `writer`'s task.
 
 use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use auth::Authenticator;
-use broker::{Broker, Session, Signal, TlsDetails};
+use broker::{Session, Signal};
 use broker_core::Refusal;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use crate::bulk_read::{PORTION_WAIT, Poured, Torrent};
 use crate::close_reason::End;
+use crate::context::{Context, Endpoint};
 use crate::frame_handler::Serving;
 use crate::handshake::{self, Opened};
 use crate::heartbeat::{HeartbeatWatch, Pulse};
@@ -48,62 +46,6 @@ const HELD_PEEK_BYTES: usize = 128 << 10;
 
 /// Longest wait for the writer to write what is left after a connection's end.
 const FLUSH_MAX: Duration = Duration::from_secs(10);
-
-/// What a connection is served with.
-pub(crate) struct Context {
-    pub(crate) broker: Broker,
-    pub(crate) authenticator: Authenticator,
-    pub(crate) options: Arc<AmqpServerOptions>,
-    pub(crate) tls: Option<ClientTls>,
-    /// The writer's socket, where others may write to it.
-    pub(crate) socket: Weak<OwnedWriteHalf>,
-}
-
-/// The encryption of a connection.
-pub(crate) struct ClientTls {
-    /// For listings.
-    pub(crate) details: TlsDetails,
-    /// The client showed a certificate.
-    pub(crate) has_certificate: bool,
-    /// Whom it names.
-    pub(crate) certificate_name: Option<String>,
-    /// An older form of that name, if it differs.
-    pub(crate) legacy_certificate_name: Option<String>,
-}
-
-impl Context {
-    #[cfg(test)]
-    pub(crate) fn new(
-        broker: Broker,
-        authenticator: Authenticator,
-        options: AmqpServerOptions,
-    ) -> Self {
-        Self {
-            broker,
-            authenticator,
-            options: Arc::new(options.bounded()),
-            tls: None,
-            socket: Weak::new(),
-        }
-    }
-
-    /// The client as logins see it.
-    pub(crate) fn client(&self, endpoint: Endpoint) -> auth::Client {
-        let named = self.tls.as_ref();
-        auth::Client {
-            address: endpoint.peer.ip(),
-            certificate_name: named.and_then(|tls| tls.certificate_name.clone()),
-            legacy_certificate_name: named.and_then(|tls| tls.legacy_certificate_name.clone()),
-        }
-    }
-}
-
-/// The two ends of a socket.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Endpoint {
-    pub(crate) peer: SocketAddr,
-    pub(crate) local: SocketAddr,
-}
 
 /// Serves one socket until its connection has ended. Generic over the socket, so that TLS
 /// streams and in-memory pipes are served alike.
@@ -549,6 +491,3 @@ fn ticks(interval: Duration) -> Interval {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }
-
-#[cfg(test)]
-mod tests;

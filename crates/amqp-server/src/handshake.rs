@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use crate::client_capabilities::ClientTraits;
-use crate::connection::{Context, Endpoint};
+use crate::context::{Context, Endpoint};
 use crate::linger;
 use crate::outbox::FrameOutbox;
 use crate::protocol_error::{MethodId, ProtocolFault};
@@ -28,7 +28,7 @@ use crate::read_buffer::Input;
 use crate::reply::{self, Close};
 
 use transport::Wire;
-pub(crate) use tune::{TuneFault, Tuned};
+pub(crate) use tune::Tuned;
 
 /// Largest frame before tune-ok.
 // rabbitmq: frames over 8192 bytes before tuning end the connection

@@ -5,37 +5,37 @@
 //! means is decided by the broker; here is decided what the protocol allows at this moment, and
 //! in which words the client hears about it.
 
-mod close_reason;
-mod options;
-mod partial_messages;
-mod protocol_error;
-mod reply;
-
-mod listener;
-mod low_water;
-mod socket;
-
-mod connection;
-mod connection_count;
-mod handshake;
-mod heartbeat;
-mod linger;
-
 mod assembler;
 mod bulk_read;
 mod channel_table;
 mod client_capabilities;
+mod close_reason;
+mod connection;
+mod connection_count;
+mod context;
 mod dispatch;
 mod frame_handler;
 mod frame_run;
-mod read_buffer;
-mod stalled_bodies;
-
+mod handshake;
+mod heartbeat;
+mod linger;
+mod listener;
+mod low_water;
+mod options;
 mod outbox;
 mod outgoing;
+mod partial_messages;
+mod protocol_error;
+mod read_buffer;
 mod read_delay;
+mod reply;
+mod socket;
+mod stalled_bodies;
 mod write_buffer;
 mod writer;
+
+#[cfg(test)]
+mod tests;
 
 pub use listener::{AmqpServer, TlsDoor};
 pub use options::{

@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use tls::{Accepted, CertificateName, TlsAcceptor};
 
-use crate::connection::{ClientTls, Context, Endpoint, serve_connection};
+use crate::connection::serve_connection;
+use crate::context::{ClientTls, Context, Endpoint};
 use crate::options::LiveOptions;
 use crate::socket::{self, SharedWriter};
 

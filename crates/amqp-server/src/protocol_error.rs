@@ -161,3 +161,25 @@ impl ProtocolFault {
         matches!(self, Self::Frame(_)) && self.code() == ReplyCode::FrameError
     }
 }
+
+/// A value in `connection.tune-ok` that is outside the offered range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TuneFault {
+    /// Zero, where there is a limit.
+    #[error("negotiated {term} = 0 (no limit) is higher than the maximum allowed value ({max})")]
+    NoLimit { term: &'static str, max: u32 },
+    /// More than was offered.
+    #[error("negotiated {term} = {value} is higher than the maximum allowed value ({max})")]
+    TooHigh {
+        term: &'static str,
+        value: u32,
+        max: u32,
+    },
+    /// Less than the protocol needs.
+    #[error("negotiated {term} = {value} is lower than the minimum allowed value ({min})")]
+    TooLow {
+        term: &'static str,
+        value: u32,
+        min: u32,
+    },
+}

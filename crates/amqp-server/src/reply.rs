@@ -8,8 +8,7 @@ use amqp::{ReplyCode, protocol_types::ShortString, reply_text};
 use broker_core::Refusal;
 use broker_core::refusal::Scope;
 
-use crate::handshake::TuneFault;
-use crate::protocol_error::{MethodId, ProtocolFault};
+use crate::protocol_error::{MethodId, ProtocolFault, TuneFault};
 
 /// A close as it goes on the wire.
 #[derive(Clone, Debug, PartialEq, Eq)]

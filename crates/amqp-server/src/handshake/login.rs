@@ -5,7 +5,7 @@ use broker_core::{Refusal, UserName};
 
 use super::HandshakeFault;
 use crate::client_capabilities::ClientTraits;
-use crate::connection::{Context, Endpoint};
+use crate::context::{Context, Endpoint};
 use crate::protocol_error::MethodId;
 use crate::reply::Close;
 

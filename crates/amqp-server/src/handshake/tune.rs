@@ -3,6 +3,7 @@
 use amqp::protocol::{AMQPClass, connection};
 
 use crate::options::{AmqpServerOptions, FRAME_SIZE_MIN};
+use crate::protocol_error::TuneFault;
 
 /// What connection.tune says.
 #[derive(Clone, Copy, Debug)]
@@ -21,28 +22,6 @@ pub(crate) struct Tuned {
     pub(crate) frame_max: u32,
     /// Seconds; 0 for none.
     pub(crate) heartbeat_s: u16,
-}
-
-/// An answer outside of what was offered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TuneFault {
-    /// Zero, where there is a limit.
-    #[error("negotiated {term} = 0 (no limit) is higher than the maximum allowed value ({max})")]
-    NoLimit { term: &'static str, max: u32 },
-    /// More than was offered.
-    #[error("negotiated {term} = {value} is higher than the maximum allowed value ({max})")]
-    TooHigh {
-        term: &'static str,
-        value: u32,
-        max: u32,
-    },
-    /// Less than the protocol needs.
-    #[error("negotiated {term} = {value} is lower than the minimum allowed value ({min})")]
-    TooLow {
-        term: &'static str,
-        value: u32,
-        min: u32,
-    },
 }
 
 impl Offer {

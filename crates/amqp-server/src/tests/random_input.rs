@@ -1,7 +1,7 @@
 //! What clients say by chance: no connection panics, every answer is well formed, every
 //! connection comes to its end, and nobody else notices.
 
-#[path = "../../../fuzz/script.rs"]
+#[path = "../../fuzz/script.rs"]
 mod script;
 
 use amqp::protocol::AMQPClass;

@@ -24,8 +24,9 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Context, Endpoint, serve_connection};
 use crate::AmqpServerOptions;
+use crate::connection::serve_connection;
+use crate::context::{Context, Endpoint};
 use client::Client;
 
 /// Knows guest, whose password is guest.

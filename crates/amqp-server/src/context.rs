@@ -1,0 +1,67 @@
+//! The inputs for serving one connection: broker, authenticator, options, TLS details and socket
+//! addresses.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use auth::Authenticator;
+use broker::{Broker, TlsDetails};
+use tokio::net::tcp::OwnedWriteHalf;
+
+use crate::options::AmqpServerOptions;
+
+/// What a connection is served with.
+pub(crate) struct Context {
+    pub(crate) broker: Broker,
+    pub(crate) authenticator: Authenticator,
+    pub(crate) options: Arc<AmqpServerOptions>,
+    pub(crate) tls: Option<ClientTls>,
+    /// The writer's socket, where others may write to it.
+    pub(crate) socket: Weak<OwnedWriteHalf>,
+}
+
+/// The encryption of a connection.
+pub(crate) struct ClientTls {
+    /// For listings.
+    pub(crate) details: TlsDetails,
+    /// The client showed a certificate.
+    pub(crate) has_certificate: bool,
+    /// Whom it names.
+    pub(crate) certificate_name: Option<String>,
+    /// An older form of that name, if it differs.
+    pub(crate) legacy_certificate_name: Option<String>,
+}
+
+impl Context {
+    #[cfg(test)]
+    pub(crate) fn new(
+        broker: Broker,
+        authenticator: Authenticator,
+        options: AmqpServerOptions,
+    ) -> Self {
+        Self {
+            broker,
+            authenticator,
+            options: Arc::new(options.bounded()),
+            tls: None,
+            socket: Weak::new(),
+        }
+    }
+
+    /// The client as logins see it.
+    pub(crate) fn client(&self, endpoint: Endpoint) -> auth::Client {
+        let named = self.tls.as_ref();
+        auth::Client {
+            address: endpoint.peer.ip(),
+            certificate_name: named.and_then(|tls| tls.certificate_name.clone()),
+            legacy_certificate_name: named.and_then(|tls| tls.legacy_certificate_name.clone()),
+        }
+    }
+}
+
+/// The two ends of a socket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) peer: SocketAddr,
+    pub(crate) local: SocketAddr,
+}
