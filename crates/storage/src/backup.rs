@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::checkpoint::{self, Checkpoints};
+use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool::{self, Pool};
@@ -25,7 +26,6 @@ use crate::journal::record;
 use crate::location::FileId;
 use crate::manifest::{self, Listing, Manifest};
 use crate::segment;
-use crate::storage::{JOURNAL, SEGMENTS};
 
 const LINKS: &str = "backup";
 

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
 
 use crate::checkpoint::{self, Checkpoint};
+use crate::damage::{Damage, Walk};
+use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::journal;
@@ -17,7 +19,6 @@ use crate::location::{FileId, StoreId, StreamId};
 use crate::loss::Loss;
 use crate::manifest;
 use crate::segment;
-use crate::storage::{JOURNAL, SEGMENTS, lock};
 use crate::verify::find_losses;
 
 /// Something that can be read.
@@ -47,19 +48,6 @@ pub enum Found {
     },
 }
 
-/// A stretch that does not read back as written.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Damage {
-    /// The file.
-    pub path: PathBuf,
-    /// Where it begins.
-    pub offset: u64,
-    /// Where something begins that can be read again; the end of the file when nothing does.
-    pub until: u64,
-    /// What was expected there.
-    pub what: &'static str,
-}
-
 /// What was looked at.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checked {
@@ -86,29 +74,11 @@ pub struct Checked {
     pub segment_stores: BTreeSet<StoreId>,
 }
 
-/// What one file holds, for the walks of the other modules.
-pub(crate) struct Walk<'a> {
-    pub(crate) path: &'a Path,
-    pub(crate) bytes: &'a Bytes,
-    pub(crate) damage: &'a mut Vec<Damage>,
-}
-
 impl Checked {
     /// Whether all saved states were found. Without them nobody knows what was deleted.
     pub fn has_states(&self) -> bool {
         let is_of_states = |damage: &Damage| damage.path.ends_with(checkpoint::NAME);
         !self.damage.iter().any(is_of_states)
-    }
-}
-
-impl Walk<'_> {
-    pub(crate) fn damaged(&mut self, offset: u64, until: Option<u64>, what: &'static str) {
-        self.damage.push(Damage {
-            path: self.path.to_path_buf(),
-            offset,
-            until: until.unwrap_or(self.bytes.len() as u64),
-            what,
-        });
     }
 }
 

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::check::{Damage, Found, check};
+use crate::check::{Found, check};
+use crate::damage::Damage;
+use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::error::{AppendError, Poisoned, Result, StorageError};
 use crate::journal::Journal;
 use crate::location::{FileId, StoreId, StreamId};
@@ -19,8 +21,8 @@ const ROOM_POLL: Duration = Duration::from_millis(1);
 
 /// The names in a data directory that hold the storage's durable data.
 pub const DURABLE_ENTRIES: [&str; 5] = [
-    crate::storage::JOURNAL,
-    crate::storage::SEGMENTS,
+    JOURNAL,
+    SEGMENTS,
     checkpoint::NAME,
     manifest::NAMES[0],
     manifest::NAMES[1],

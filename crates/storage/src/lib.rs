@@ -8,6 +8,8 @@ mod location;
 mod loss;
 mod options;
 
+mod damage;
+mod data_dir;
 mod disk;
 mod freed_memory;
 mod notifier;
@@ -41,12 +43,14 @@ pub use freed_memory::{free_large_blocks_at_once, give_back_freed_memory};
 pub use owner::{Ends, FlushSink, Flushed, LiveItem, Owner};
 
 pub use backup::{BackupFile, BackupImage};
-pub use check::{Checked, Damage, Found, check, check_on, check_without_items};
+pub use check::{Checked, Found, check, check_on, check_without_items};
 pub use checkpoint::{Checkpoint, Checkpoints};
+pub use damage::Damage;
 pub use extract::{DURABLE_ENTRIES, Selection, extract};
+pub use journal::scan::ReplayedRecord;
 pub use journal::sync_times::{SYNC_CLASSES_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};
-pub use recovery::{Recovery, Replayed, ReplayedRecord};
+pub use recovery::{Recovery, Replayed};
 pub use repair::{Repair, accept_loss, accept_loss_on};
 pub use segment::{
     Item, RecoveredItem, RecoveredItems, Run, SegmentSpan, SegmentStore, SegmentUsage, StoreUsage,

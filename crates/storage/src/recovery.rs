@@ -10,15 +10,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-
 use crate::checkpoint::{Checkpoint, Checkpoints};
 use crate::disk::Disk;
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool::{self, FreeFile, SealedFile};
-use crate::journal::scan::{Age, Scanner};
+use crate::journal::scan::{Age, ReplayedRecord, Scanner};
 use crate::journal::{record, write_end};
-use crate::location::{FileId, Position, StoreId, StreamId};
+use crate::location::{FileId, StoreId, StreamId};
 use crate::manifest::Manifest;
 use crate::segment::SegmentStore;
 
@@ -28,19 +26,6 @@ const LOAD_BYTES: usize = 1 << 20;
 /// Loads that were read and not visited. Whoever visits them keeps most, so that the bound is rather one of
 /// waste: half of the journal's usual cap.
 const LOADS_AHEAD_MAX: usize = 128;
-
-/// A record of the journal, read back.
-#[derive(Debug, Clone)]
-pub struct ReplayedRecord {
-    /// Where its payload lies; the file is flushed like any sealed one after the start.
-    pub at: Position,
-    /// Whose it is.
-    pub stream: StreamId,
-    /// Its index in the stream.
-    pub index: u64,
-    /// The payload, in memory of its own.
-    pub payload: Bytes,
-}
 
 /// A data directory that is open but not running: what was saved can be looked at, then the journal is
 /// replayed.

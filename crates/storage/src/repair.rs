@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::checkpoint::Checkpoints;
+use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
 use crate::error::{During, Result};
 use crate::journal::record::{self, FileHeader};
@@ -17,7 +18,7 @@ use crate::loss::{LossKind, LostFile};
 use crate::manifest::{self, Manifest};
 use crate::options::Options;
 use crate::segment;
-use crate::storage::{JOURNAL, SEGMENTS, check_whole, lock};
+use crate::storage::check_whole;
 use crate::verify::{find_losses, open_existing};
 
 /// What the owner gives up or changes beyond the lost files, so that the rest is consistent.

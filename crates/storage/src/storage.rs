@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use crate::background::Background;
 use crate::backup::{self, BackupImage};
 use crate::checkpoint::{self, Checkpoints};
+use crate::data_dir::{JOURNAL, PAGED, SEGMENTS, lock};
 use crate::disk::{Disk, DiskLock, RealDisk};
 use crate::disk_full::{PatientDisk, Room};
 use crate::error::{During, Result, StorageError};
@@ -34,13 +35,6 @@ use crate::verify::find_losses;
 /// How long a stop waits for full journal files to be flushed so that the last records can be written.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
 const DRAIN_POLL: Duration = Duration::from_millis(1);
-const LOCK: &str = "lock";
-/// Longest wait for a process that was killed, and is not gone yet.
-const LOCK_PATIENCE: Duration = Duration::from_secs(2);
-const LOCK_RETRY_EVERY: Duration = Duration::from_millis(50);
-pub(crate) const JOURNAL: &str = "journal";
-pub(crate) const SEGMENTS: &str = "segments";
-const PAGED: &str = "paged";
 
 /// The durable bytes of a node. Two processes never share a directory: a lock file keeps them apart.
 ///
@@ -454,25 +448,6 @@ pub(crate) fn check_whole(disk: &dyn Disk, dir: &Path, filled_later: &[&Path]) -
         }
     }
     Ok(())
-}
-
-/// Takes the folder for this process. One that was killed keeps it until the system has taken its memory back.
-pub(crate) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DiskLock>> {
-    let path = dir.join(LOCK);
-    let patience_ends = Instant::now() + LOCK_PATIENCE;
-    loop {
-        match disk.lock(&path) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            locked => return locked.during("lock", &path),
-        }
-        if Instant::now() >= patience_ends {
-            return Err(StorageError::Locked {
-                dir: dir.to_path_buf(),
-                lock: path,
-            });
-        }
-        std::thread::sleep(LOCK_RETRY_EVERY);
-    }
 }
 
 fn join(thread: Option<JoinHandle<()>>) {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::checkpoint;
+use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{During, Result, StorageError};
 use crate::journal::pool;
@@ -15,7 +16,6 @@ use crate::location::FileId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment, Listing};
 use crate::segment;
-use crate::storage::{JOURNAL, SEGMENTS};
 
 /// Returns the files that hold less than the listing requires: the checkpoint file, then journal
 /// files from the oldest on, then segments. `listing` is `None` if there is no valid manifest.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::record::{self, FileHeader, RecordHeader};
-use crate::check::Walk;
+use crate::damage::Walk;
 use crate::error::{Result, StorageError};
 use crate::location::{FileId, StreamId};
 

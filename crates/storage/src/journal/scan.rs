@@ -16,10 +16,22 @@ use super::sparse_index::Landmarks;
 use crate::disk::{DiskFile, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::location::{FileId, Position, StreamId};
-use crate::recovery::ReplayedRecord;
 
 /// Bytes read in one call, unless a record is larger.
 const WINDOW_BYTES: usize = 1 << 20;
+
+/// A record of the journal, read back.
+#[derive(Debug, Clone)]
+pub struct ReplayedRecord {
+    /// Where its payload lies; the file is flushed like any sealed one after the start.
+    pub at: Position,
+    /// Whose it is.
+    pub stream: StreamId,
+    /// Its index in the stream.
+    pub index: u64,
+    /// The payload, in memory of its own.
+    pub payload: Bytes,
+}
 
 /// What was found in a file.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use super::format::{self, Entry, FileHeader, ItemHeader, Kind};
 use super::open_files::Key;
 use super::reader::ADOPTED_FOOTER;
 use super::records::{self, Stretch};
-use crate::check::Walk;
+use crate::damage::Walk;
 use crate::error::{Result, StorageError};
 use crate::journal::record;
 use crate::location::FileId;
