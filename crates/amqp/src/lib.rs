@@ -16,7 +16,6 @@ mod frame;
 mod layout;
 mod method;
 mod properties;
-mod properties_builder;
 mod reply_code;
 mod strings;
 mod table_codec;
@@ -28,8 +27,7 @@ pub use strings::{ByteString, SHORT_STRING_BYTES_MAX, ShortString, ShortStringTo
 pub use table_codec::{Spelling, TABLE_DEPTH_MAX, TableError};
 pub use value::{Table, Value};
 
-pub use properties::{Properties, PropertyError, PropertyScan};
-pub use properties_builder::PropertiesBuilder;
+pub use properties::{Properties, PropertiesBuilder, PropertyError, PropertyScan};
 
 pub use basic::{
     BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicPublish, BasicReject, BasicReturn,

@@ -4,7 +4,10 @@
 //! demand. Knows the fields' places and types, not what a broker does with them. Short strings
 //! are plain bytes: RabbitMQ checks no UTF-8 here.
 
-use crate::properties_builder::PropertiesBuilder;
+mod builder;
+
+pub use builder::PropertiesBuilder;
+
 use crate::table_codec::{Spelling, TableError};
 use crate::value::{Table, Value};
 use crate::wire::Reader;

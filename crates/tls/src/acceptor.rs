@@ -11,8 +11,9 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
 use crate::certificate::PeerCertificate;
+use crate::error::TlsError;
 use crate::handshake_error::{Peer, explained, is_about_certificate};
-use crate::load::{TlsError, TlsOptions};
+use crate::load::TlsOptions;
 use crate::stream::ListenerStream;
 
 /// Accepts clients. Clones share one configuration.

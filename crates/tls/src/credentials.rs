@@ -9,7 +9,7 @@ use tokio_rustls::rustls::{Error, InconsistentKeys, RootCertStore};
 use webpki::EndEntityCert;
 
 use crate::certificate::{CertificateName, PeerCertificate};
-use crate::load::{FileFault, TlsError, file_error, refused};
+use crate::error::{FileFault, TlsError, file_error, refused};
 use crate::openssl_commands::{NEW_CERTIFICATE, Reissue, SIGNED_BY_CA, quoted};
 use crate::pem::{self, Section};
 

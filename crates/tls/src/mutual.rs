@@ -14,8 +14,9 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use crate::credentials::{certificates, certified_key, trust_anchors};
+use crate::error::{TlsError, refused};
 use crate::handshake_error::{Peer, explained};
-use crate::load::{ClientCertificates, TlsError, TlsOptions, refused};
+use crate::load::{ClientCertificates, TlsOptions};
 
 /// Both directions of TLS with one certificate.
 #[derive(Clone, Debug)]

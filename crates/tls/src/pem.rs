@@ -10,7 +10,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::load::{FileFault, TlsError, file_error, refused};
+use crate::error::{FileFault, TlsError, file_error, refused};
 
 /// Largest certificate, key or CRL file.
 const FILE_BYTES_MAX: u64 = 64 << 20;

@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use crate::decrypt::{self, DecryptError, ITERATIONS_MAX};
-use crate::load::{FileFault, TlsError, file_error, refused};
+use crate::error::{FileFault, TlsError, file_error, refused};
 use crate::openssl_commands::quoted;
 use crate::pem::{self, Section};
 

@@ -9,7 +9,7 @@ use webpki::{CertRevocationList, OwnedCertRevocationList};
 use x509_cert::der::{Decode, Encode};
 use x509_cert::time::Time;
 
-use crate::load::{FileFault, TlsError, file_error, refused};
+use crate::error::{FileFault, TlsError, file_error, refused};
 use crate::openssl_commands::{NEW_CRL, quoted};
 use crate::{asn1, pem};
 

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::properties::{Field, Properties};
+use super::{Field, Properties};
 use crate::strings::ShortString;
 use crate::table_codec::TableError;
 use crate::value::{Table, Value};

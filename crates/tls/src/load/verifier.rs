@@ -17,9 +17,10 @@ use webpki::{
     RevocationOptionsBuilder, UnknownStatusPolicy, VerifiedPath,
 };
 
+use super::{ClientCertificates, TlsOptions};
 use crate::certificate::PeerCertificate;
 use crate::credentials::{certificates, trust_anchors};
-use crate::load::{ClientCertificates, TlsError, TlsOptions, refused};
+use crate::error::{TlsError, refused};
 use crate::{handshake_error, revocation};
 
 /// Decides whether a client's certificate is accepted.
