@@ -1,30 +1,27 @@
 //! Frames of an open connection, understood: hot methods are carried out at once, all others go
-//! to `dispatch`. Also which channel or connection a failure closes.
+//! to `dispatch`. `publish` handles messages, and `control` handles errors and broker signals.
 //!
 //! Knows the channel table, the session and the outbox; must not know the socket.
 
+mod control;
+mod publish;
+
 use std::iter;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
 
 use amqp::{BasicPublish, Frame, FrameDecoder, FrameFault, FrameKind, Method, MethodFault};
-use broker::{IncomingBodies, Publish, Session, Signal};
-use broker_core::refusal::Scope;
-use broker_core::{ExchangeName, Refusal};
+use broker::Session;
 
-use crate::assembler::{self, Assembly, PublishCall, Step};
+use crate::assembler::{self, Assembly};
 use crate::channel_table::{ChannelTable, Slot};
 use crate::client_capabilities::ClientTraits;
 use crate::close_reason::{Cause, End, Failure};
 use crate::frame_run::Sequel;
 use crate::handshake::Tuned;
-use crate::options::{AmqpServerOptions, MESSAGE_SIZE_CEILING};
+use crate::options::AmqpServerOptions;
 use crate::outbox::FrameOutbox;
 use crate::partial_messages::PartialMessages;
 use crate::protocol_error::{MethodId, ProtocolFault};
-use crate::reply::{self, Close};
-use crate::stalled_bodies::STALL_TIME;
 
 /// What became of a frame.
 enum Accepted<'a> {
@@ -182,103 +179,6 @@ impl Serving {
         self.channels.rest();
     }
 
-    /// Carries a failure out: closes the channel, or answers how the connection ends.
-    pub(crate) async fn fail(&mut self, channel: u16, failure: Failure) -> Result<(), End> {
-        let Failure { cause, at } = failure;
-        match cause {
-            Cause::ClosedByClient => Err(End::ClosedByClient),
-            Cause::UnknownClass(class) => Err(End::Dropped(format!("unknown class {class}"))),
-            Cause::Protocol(fault) => {
-                let close = Close::fault(&fault, at);
-                Err(if fault.is_fatal() {
-                    End::Fatal(close)
-                } else {
-                    End::Closed(close)
-                })
-            }
-            Cause::Refused(refusal) => match reply::scope(&refusal, channel) {
-                Scope::Connection => Err(End::Closed(Close::refusal(&refusal, at))),
-                // A channel that did not come to be cannot be closed.
-                Scope::Channel if self.channels.open(channel).is_none() => {
-                    Err(End::Closed(Close::refusal(&refusal, at)))
-                }
-                Scope::Channel => {
-                    self.close_channel(channel, &refusal, at).await;
-                    Ok(())
-                }
-            },
-        }
-    }
-
-    /// Ends a channel from our side: its publishes so far count, everything else on it is ignored
-    /// until close-ok.
-    async fn close_channel(&mut self, number: u16, refusal: &Refusal, at: MethodId) {
-        self.forget_assembly(number);
-        let Some(mut open) = self.channels.begin_close(number) else {
-            return;
-        };
-        if open.touched {
-            open.channel.end_turn();
-        }
-        open.channel.close().await;
-        let close = Close::refusal(refusal, at);
-        let (user, vhost, peer) = self.session.who();
-        tracing::info!(%peer, %user, %vhost, channel = number, reason = %close.text, "channel closed");
-        self.outbox.reply(number, &close.of_channel());
-    }
-
-    /// Ends all channels; their publishes so far count.
-    pub(crate) async fn close_channels(&mut self) {
-        self.session.silence();
-        self.partial = None;
-        let closing = self.channels.take_all().into_iter().map(|mut open| {
-            if open.touched {
-                open.channel.end_turn();
-            }
-            open.channel.close()
-        });
-        // Side by side: each may wait for its acks to be committed.
-        futures::future::join_all(closing).await;
-    }
-
-    /// Does what the broker wants of this connection.
-    pub(crate) async fn signal(&mut self, signal: Signal) -> Result<(), End> {
-        match signal {
-            Signal::CloseChannel { number, refusal } => {
-                // The client may have closed it meanwhile.
-                if self.channels.open(number).is_none() {
-                    return Ok(());
-                }
-                self.fail(number, Cause::from(refusal).at(MethodId::NONE))
-                    .await
-            }
-            Signal::CloseConnection { refusal } => {
-                Err(End::Closed(Close::refusal(&refusal, MethodId::NONE)))
-            }
-            Signal::Blocked(reason) => {
-                if self.traits.connection_blocked && !self.blocked {
-                    self.outbox.reply(0, &reply::blocked(&reason));
-                }
-                self.blocked = true;
-                Ok(())
-            }
-            Signal::Unblocked => {
-                if self.traits.connection_blocked && self.blocked {
-                    self.outbox.reply(0, &reply::unblocked());
-                }
-                self.blocked = false;
-                Ok(())
-            }
-            Signal::Flow { channel, active } => {
-                if let Some(open) = self.channels.open(channel) {
-                    open.flows_asked.ask(active);
-                    self.outbox.reply(channel, &reply::flow(active));
-                }
-                Ok(())
-            }
-        }
-    }
-
     fn accept<'a>(&mut self, frame: Frame<'a>, rest: &'a [u8]) -> Result<Accepted<'a>, Failure> {
         match frame.kind {
             FrameKind::Method => self.method(frame, rest),
@@ -350,223 +250,6 @@ impl Serving {
             taken: sequel.taken,
         })
     }
-
-    /// Takes a method whose names are no UTF-8, which only a publish may have.
-    // rabbitmq: keys of messages are octets, all other names are text
-    #[cold]
-    fn raw_publish<'a>(
-        &mut self,
-        frame: &Frame<'_>,
-        rest: &'a [u8],
-    ) -> Result<Accepted<'a>, Failure> {
-        let Some(call) = Method::raw_publish(frame.payload) else {
-            let MethodId { class, method } = MethodId::of(frame.payload);
-            return Err(undecodable(MethodFault::NotUtf8 { class, method }, frame));
-        };
-        match str::from_utf8(call.exchange) {
-            Ok(exchange) => self.publish(frame, exchange, &call, rest),
-            // No exchange can be declared with such a name.
-            Err(_) => Err(refused_publish(Refusal::ExchangeNotFound {
-                exchange: ExchangeName::new(String::from_utf8_lossy(call.exchange)),
-                vhost: self.session.who().1.clone(),
-            })),
-        }
-    }
-
-    /// Takes basic.publish: together with its content when that is all here, else as the
-    /// beginning of an assembly. Those that follow with the same method are taken along.
-    fn publish<'a>(
-        &mut self,
-        frame: &Frame<'_>,
-        exchange: &str,
-        call: &BasicPublish<&[u8]>,
-        rest: &'a [u8],
-    ) -> Result<Accepted<'a>, Failure> {
-        let Some(open) = self.channels.touch(frame.channel) else {
-            return Ok(DONE);
-        };
-        let mut sequel = Sequel::new(self.decoder, frame.channel, rest);
-        let (method, size_max) = (frame.payload, self.message_size_max);
-        let Some(first) = sequel.first_content(size_max) else {
-            open.assembly = Some(Assembly::AwaitHeader(PublishCall::new(exchange, call)));
-            return Ok(DONE);
-        };
-        let publish = Publish {
-            exchange,
-            routing_key: call.routing_key,
-            mandatory: call.mandatory,
-            immediate: call.immediate,
-            properties: first.properties.raw(),
-            body: first.body,
-        };
-        self.publishes += 1;
-        // What was taken before a refusal is read again, and passed over: its channel is closing then.
-        let taken = open.channel.publish_row(
-            publish,
-            #[inline(always)]
-            || {
-                if self.session.pause().is_some() {
-                    return None;
-                }
-                let content = sequel.next_content(method, size_max)?;
-                self.publishes += 1;
-                Some(content)
-            },
-        );
-        taken.map_err(refused_publish)?;
-        Ok(Accepted::Done {
-            taken: sequel.taken,
-        })
-    }
-
-    /// Takes a content header or body frame on channel ≥ 1.
-    fn content(&mut self, frame: Frame<'_>) -> Result<Accepted<'static>, Failure> {
-        let number = frame.channel;
-        let assembly = match self.channels.slot(number) {
-            Some(Slot::Open(open)) => open.assembly.take(),
-            // In flight when the channel was closed.
-            Some(Slot::Closing | Slot::Crossed | Slot::Ended) => return Ok(DONE),
-            None => None,
-        };
-        let Some(assembly) = assembly else {
-            return Err(Cause::from(ProtocolFault::ContentWithoutPublish).at(MethodId::NONE));
-        };
-        let step = match frame.kind {
-            FrameKind::Header => assembly.header(frame.payload),
-            _ => assembly.body(frame.payload, self.message_size_max),
-        };
-        let failed = |fault: ProtocolFault| {
-            let at = fault.method_of_content();
-            Cause::from(fault).at(at)
-        };
-        match step.map_err(failed)? {
-            Step::More(assembly) => self.keep(number, assembly, frame.kind == FrameKind::Header)?,
-            Step::Complete(content) if IncomingBodies::is_large(content.body_size) => {
-                return Ok(Accepted::Large(Box::new(content)));
-            }
-            Step::Complete(content) => self.assembled(number, content)?,
-        }
-        Ok(DONE)
-    }
-
-    /// Keeps a message whose header, or a further part of whose body, has just arrived.
-    fn keep(&mut self, number: u16, mut assembly: Assembly, is_new: bool) -> Result<(), Failure> {
-        let Some(open) = self.channels.open(number) else {
-            return Ok(());
-        };
-        if let Assembly::AwaitBody { content, .. } = &mut assembly {
-            // rabbitmq: a message that is too large is refused for that, whatever else is wrong.
-            if is_new && content.body_size <= self.message_size_max {
-                let PublishCall {
-                    exchange,
-                    routing_key,
-                    ..
-                } = &content.call;
-                let size = content.body_size as usize;
-                let checked =
-                    open.channel
-                        .check_announced(exchange, routing_key, &content.properties, size);
-                checked.map_err(refused_publish)?;
-            }
-            let partial = self.partial.get_or_insert_with(|| {
-                Box::new(PartialMessages::new(
-                    self.session.incoming_bodies(),
-                    self.message_size_max,
-                ))
-            });
-            partial
-                .advance(number, content)
-                .map_err(|cause| cause.at(MethodId::BASIC_PUBLISH))?;
-        }
-        open.assembly = Some(assembly);
-        Ok(())
-    }
-
-    fn forget_assembly(&mut self, number: u16) {
-        if let Some(open) = self.channels.open(number) {
-            open.assembly = None;
-        }
-        if let Some(partial) = &mut self.partial {
-            partial.forget(number);
-        }
-    }
-
-    /// Whether a message has begun to arrive and is not complete.
-    pub(crate) fn has_partial_message(&self) -> bool {
-        self.partial
-            .as_ref()
-            .is_some_and(|partial| !partial.is_empty())
-    }
-
-    /// Ends the connection if one of its partial messages has stalled. `is_excused` says that the
-    /// client could not have made progress since the last check.
-    pub(crate) fn check_progress(&mut self, is_excused: bool) -> Result<(), End> {
-        let partial = self.partial.as_mut();
-        let Some(channel) = partial.and_then(|partial| partial.find_stalled(is_excused)) else {
-            return Ok(());
-        };
-        let seconds = STALL_TIME.as_secs();
-        let fault = ProtocolFault::BodyStalled { channel, seconds };
-        Err(End::Closed(Close::fault(&fault, MethodId::BASIC_PUBLISH)))
-    }
-
-    async fn publish_large(
-        &mut self,
-        number: u16,
-        content: assembler::Content,
-    ) -> Result<(), Failure> {
-        let _routed = match &self.partial {
-            Some(partial) => {
-                let mut routed = pin!(partial.begin_routing(&content));
-                match futures::poll!(routed.as_mut()) {
-                    Poll::Ready(routed) => Some(routed),
-                    Poll::Pending => {
-                        // The wait may be for this connection's own earlier messages.
-                        self.channels.end_turn();
-                        Some(routed.await)
-                    }
-                }
-            }
-            None => None,
-        };
-        self.assembled(number, content)
-    }
-
-    fn assembled(&mut self, number: u16, mut content: assembler::Content) -> Result<(), Failure> {
-        if let Some(partial) = &mut self.partial {
-            partial
-                .complete(number, &mut content)
-                .map_err(refused_publish)?;
-        }
-        // rabbitmq: refused only when the whole body has come
-        if content.body_size > self.message_size_max {
-            let refusal = Refusal::MessageTooLarge {
-                size: content.body_size,
-                max: self.message_size_max,
-                configured: self.message_size_max < MESSAGE_SIZE_CEILING,
-            };
-            return Err(refused_publish(refusal));
-        }
-        self.complete(
-            number,
-            Publish {
-                exchange: &content.call.exchange,
-                routing_key: &content.call.routing_key,
-                mandatory: content.call.mandatory,
-                immediate: content.call.immediate,
-                properties: &content.properties,
-                body: &content.body,
-            },
-        )
-    }
-
-    fn complete(&mut self, number: u16, publish: Publish<'_>) -> Result<(), Failure> {
-        self.publishes += 1;
-        let Some(open) = self.channels.touch(number) else {
-            return Ok(());
-        };
-        open.channel.publish(publish).map_err(refused_publish)
-    }
 }
 
 /// Whether what becomes of a frame may depend on what is declared and permitted. Acks, and what opens and closes,
@@ -587,10 +270,6 @@ fn ends_a_close(payload: &[u8]) -> bool {
             method: 10 | 40 | 41
         }
     )
-}
-
-fn refused_publish(refusal: Refusal) -> Failure {
-    Cause::from(refusal).at(MethodId::BASIC_PUBLISH)
 }
 
 fn undecodable(fault: MethodFault, frame: &Frame<'_>) -> Failure {

@@ -10,35 +10,33 @@ pub(crate) mod check;
 mod compaction;
 mod footer_cache;
 mod format;
+mod load;
 mod open_files;
 mod read_buffer;
 mod reader;
 mod records;
 mod recovered;
+mod removal;
 mod writer;
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::{io, mem};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use self::accounting::{Account, Survey};
+use self::accounting::Account;
 pub(crate) use self::format::Entry;
-use self::format::Kind;
 use self::open_files::OpenFiles;
 pub(crate) use self::open_files::{Key, name as file_name, parse_name};
 pub use self::read_buffer::Run;
-use self::reader::{Contents, SegmentFile};
-use self::recovered::Source;
+use self::reader::SegmentFile;
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
 use self::writer::Writer;
 use crate::disk::{Disk, read_full_at};
 use crate::error::{During, Result, StorageError};
-use crate::journal::pool::Pool;
 use crate::location::{Location, StoreId, Tier};
 use crate::manifest::Manifest;
 use crate::notifier::Bell;
@@ -273,154 +271,6 @@ impl SegmentStore {
         })
     }
 
-    /// The items are dead. Counts only, so it may be called under the owner's locks; a segment in which
-    /// nothing lives any more is removed by the background thread.
-    pub fn release(&self, store: StoreId, dead: &[Location]) {
-        let Some(held) = self.store(store) else {
-            return;
-        };
-        let mut account = held.account.lock();
-        let emptied = dead
-            .iter()
-            .filter(|place| account.released(place.segment, place.len.into()));
-        let emptied: Vec<Key> = emptied.map(|place| (store, place.segment)).collect();
-        self.note_waste(store, &mut account);
-        drop(account);
-        self.bury(emptied);
-    }
-
-    /// Everything in the store is dead. As cheap as `release`.
-    pub fn drop_store(&self, store: StoreId) {
-        let Some(held) = self.store(store) else {
-            return;
-        };
-        let segments = held.account.lock().released_all();
-        self.bury(
-            segments
-                .into_iter()
-                .map(|segment| (store, segment))
-                .collect(),
-        );
-    }
-
-    fn bury(&self, dead: Vec<Key>) {
-        if dead.is_empty() {
-            return;
-        }
-        self.dead.lock().extend(dead);
-        self.bell.ring();
-    }
-
-    /// The segments in which nothing lives since the last call. They count as waste no more.
-    pub(crate) fn condemn_dead(&self) -> Vec<Key> {
-        let mut dead = mem::take(&mut *self.dead.lock());
-        dead.retain(|(store, segment)| {
-            self.store(*store)
-                .is_some_and(|held| held.account.lock().condemn(*segment))
-        });
-        dead
-    }
-
-    /// Takes those of the segments that are still condemned out of the manifest, with one save.
-    pub(crate) fn unlist(&self, keys: &[Key]) -> Result<()> {
-        let Some(manifest) = self.files.manifest() else {
-            return Ok(());
-        };
-        for key in keys {
-            let Some(held) = self.store(key.0) else {
-                continue;
-            };
-            // Under the account's lock: a segment that gets a new item later is listed again.
-            let account = held.account.lock();
-            if account.is_condemned(key.1) {
-                manifest.forget_segment(*key);
-            }
-        }
-        manifest.save_if_listed(keys)
-    }
-
-    /// Removes a condemned segment. One that was a journal file goes back to the journal, if that has use for it.
-    pub(crate) fn remove(
-        &self,
-        key: Key,
-        journal: Option<&Pool>,
-        is_urgent: &dyn Fn() -> bool,
-    ) -> Result<()> {
-        let Some(held) = self.store(key.0) else {
-            return Ok(());
-        };
-        let mut writer = held.writer.lock();
-        let (is_condemned, is_adopted) = {
-            let account = held.account.lock();
-            (account.is_condemned(key.1), account.is_adopted(key.1))
-        };
-        // The open segment may have got new items since.
-        if !is_condemned {
-            return Ok(());
-        }
-        // With the writer held, nobody can list it again before it is gone.
-        self.unlist(&[key])?;
-        writer.forget(key.1);
-        self.files.forget(key);
-        let path = self.files.path(key);
-        let heir = journal.filter(|_| is_adopted);
-        if !heir.map_or(Ok(false), |journal| journal.take_back(&path))? {
-            match self.files.disk().remove_gently(&path, is_urgent) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                removed => removed.during("remove", &path)?,
-            }
-        }
-        let mut account = held.account.lock();
-        account.remove(key.1);
-        if account.is_empty() {
-            // Whoever waits for this writer finds it retired and asks the table again.
-            writer.retired = true;
-            drop(account);
-            self.stores.lock().remove(&key.0);
-            self.store_count.fetch_sub(1, Ordering::Relaxed);
-        }
-        Ok(())
-    }
-
-    /// The items in the segments of the store, oldest first, each with the place it can be read at. All
-    /// count as live until released. Looks into segments only here, so it may be left until the
-    /// store is needed.
-    pub fn recover(&self, store: StoreId) -> Result<RecoveredItems<'_>> {
-        let mut sources = Vec::new();
-        if let Some(held) = self.store(store) {
-            let mut writer = held.writer.lock();
-            let unsurveyed = held.account.lock().unsurveyed();
-            for segment in unsurveyed {
-                self.survey((store, segment), &held, &mut writer)?;
-            }
-            for segment in held.account.lock().segments() {
-                let end = writer.written(segment).unwrap_or(u64::MAX);
-                sources.push(Source {
-                    key: (store, segment),
-                    end,
-                });
-            }
-        }
-        Ok(RecoveredItems::new(&self.files, sources))
-    }
-
-    /// Which ids each segment of the store holds, oldest segment first. Looks into all of them, as
-    /// `recover` does, and remembers nothing.
-    pub fn spans(&self, store: StoreId) -> Result<Vec<SegmentSpan>> {
-        self.recover(store)?.spans()
-    }
-
-    /// The items of some of the store's segments, as `recover` would answer them. They are read into the
-    /// memory of `table`, which `RecoveredItems::into_table` gives back.
-    pub fn items_of_spans(
-        &self,
-        store: StoreId,
-        spans: &[SegmentSpan],
-        table: Vec<u8>,
-    ) -> RecoveredItems<'_> {
-        RecoveredItems::of_spans(&self.files, store, spans, table)
-    }
-
     /// How many segments there are, those that were never looked into among them.
     pub fn segment_count(&self) -> u64 {
         let stores: Vec<_> = self.stores.lock().values().cloned().collect();
@@ -468,83 +318,6 @@ impl SegmentStore {
             Arc::default()
         }))
     }
-
-    fn load_newest(&self, store: StoreId, held: &Store, writer: &mut Writer) -> Result<()> {
-        let newest = held.account.lock().newest();
-        match newest {
-            Some(segment) => self.survey((store, segment), held, writer),
-            None => {
-                writer.load_nothing(0);
-                Ok(())
-            }
-        }
-    }
-
-    /// Looks into a segment for the first time since the start.
-    fn survey(&self, key: Key, held: &Store, writer: &mut Writer) -> Result<()> {
-        let path = self.files.path(key);
-        let file = self.files.get(key).during("open", &path)?;
-        let segment = SegmentFile { key, path, file };
-        let is_newest = held.account.lock().newest() == Some(key.1);
-        if let Some(trailer) = segment.trailer()? {
-            let found = Survey {
-                items: trailer.items.into(),
-                // The account subtracts one from the other.
-                item_bytes: trailer.item_bytes.min(trailer.items_end()),
-                file_bytes: trailer.items_end(),
-                is_adopted: trailer.kind() == Kind::Adopted,
-            };
-            held.account.lock().surveyed(key.1, found);
-            // Only an adopted file has a footer that is known to be durable, and needs it.
-            let bytes = match found.is_adopted {
-                true => segment.file.len().during("stat", &segment.path)?,
-                false => found.file_bytes,
-            };
-            self.files.note(key, &*segment.file, bytes)?;
-            if is_newest {
-                writer.load_nothing(key.1);
-            }
-            return self.bury_if_dead(key, held);
-        }
-        let Some(contents) = segment.contents()? else {
-            // Created and killed before anything in it was durable.
-            held.account.lock().surveyed(key.1, Survey::default());
-            writer.load_nothing(key.1);
-            return self.bury_if_dead(key, held);
-        };
-        let lens = contents.entries.iter().map(|entry| u64::from(entry.len));
-        let found = Survey {
-            items: contents.entries.len() as u64,
-            item_bytes: lens.sum(),
-            file_bytes: contents.end,
-            is_adopted: false,
-        };
-        held.account.lock().surveyed(key.1, found);
-        self.tidy(&segment, &contents, is_newest)?;
-        self.files.note(key, &*segment.file, contents.end)?;
-        if is_newest {
-            writer.load(key, &contents);
-        }
-        self.bury_if_dead(key, held)
-    }
-
-    /// Cuts a torn tail; gives an older segment the footer that was lost on the way to the disk.
-    fn tidy(&self, segment: &SegmentFile, contents: &Contents, is_newest: bool) -> Result<()> {
-        if is_newest {
-            return segment
-                .file
-                .set_len(contents.end)
-                .during("truncate", &segment.path);
-        }
-        writer::write_footer(segment, &contents.entries, contents.end)
-    }
-
-    fn bury_if_dead(&self, key: Key, held: &Store) -> Result<()> {
-        if held.account.lock().is_dead(key.1) {
-            self.bury(vec![key]);
-        }
-        Ok(())
-    }
 }
 
 impl StoreUsage {
@@ -556,45 +329,5 @@ impl StoreUsage {
             dead_bytes: self.dead_bytes + other.dead_bytes,
             file_bytes: self.file_bytes + other.file_bytes,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use super::*;
-    use crate::disk::RealDisk;
-
-    #[test]
-    fn nobody_who_releases_waits_for_the_removal_of_other_segments() -> Result<()> {
-        let dir = tempfile::tempdir().expect("a folder");
-        let (disk, options) = (Arc::new(RealDisk), Options::default());
-        let segments = SegmentStore::open(
-            disk,
-            dir.path(),
-            Tier::Durable,
-            &options,
-            Arc::default(),
-            None,
-        )?;
-        let (store, body) = (StoreId(1), vec![0; 2 << 20]);
-        let item = Item {
-            id: 1,
-            attributes: 0,
-            parts: &[&body],
-        };
-        let places = segments.append(store, &[item])?;
-        segments.sync(&[store])?;
-        segments.release(store, &places);
-        let was_locked = Cell::new(None);
-        segments.remove(segments.condemn_dead()[0], None, &|| {
-            was_locked.set(Some(
-                segments.dead.is_locked() || segments.stores.is_locked(),
-            ));
-            true
-        })?;
-        assert_eq!(was_locked.get(), Some(false));
-        Ok(())
     }
 }

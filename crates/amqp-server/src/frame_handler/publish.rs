@@ -1,0 +1,242 @@
+//! Handles `basic.publish` and its content frames, whether they arrive in one read or in many.
+
+use std::pin::pin;
+use std::task::Poll;
+
+use amqp::{BasicPublish, Frame, FrameKind, Method, MethodFault};
+use broker::{IncomingBodies, Publish};
+use broker_core::{ExchangeName, Refusal};
+
+use super::{Accepted, DONE, Serving, undecodable};
+use crate::assembler::{self, Assembly, PublishCall, Step};
+use crate::channel_table::Slot;
+use crate::close_reason::{Cause, End, Failure};
+use crate::frame_run::Sequel;
+use crate::options::MESSAGE_SIZE_CEILING;
+use crate::partial_messages::PartialMessages;
+use crate::protocol_error::{MethodId, ProtocolFault};
+use crate::reply::Close;
+use crate::stalled_bodies::STALL_TIME;
+
+impl Serving {
+    /// Takes a method whose names are no UTF-8, which only a publish may have.
+    // rabbitmq: keys of messages are octets, all other names are text
+    #[cold]
+    pub(super) fn raw_publish<'a>(
+        &mut self,
+        frame: &Frame<'_>,
+        rest: &'a [u8],
+    ) -> Result<Accepted<'a>, Failure> {
+        let Some(call) = Method::raw_publish(frame.payload) else {
+            let MethodId { class, method } = MethodId::of(frame.payload);
+            return Err(undecodable(MethodFault::NotUtf8 { class, method }, frame));
+        };
+        match str::from_utf8(call.exchange) {
+            Ok(exchange) => self.publish(frame, exchange, &call, rest),
+            // No exchange can be declared with such a name.
+            Err(_) => Err(refused_publish(Refusal::ExchangeNotFound {
+                exchange: ExchangeName::new(String::from_utf8_lossy(call.exchange)),
+                vhost: self.session.who().1.clone(),
+            })),
+        }
+    }
+
+    /// Takes basic.publish: together with its content when that is all here, else as the
+    /// beginning of an assembly. Those that follow with the same method are taken along.
+    pub(super) fn publish<'a>(
+        &mut self,
+        frame: &Frame<'_>,
+        exchange: &str,
+        call: &BasicPublish<&[u8]>,
+        rest: &'a [u8],
+    ) -> Result<Accepted<'a>, Failure> {
+        let Some(open) = self.channels.touch(frame.channel) else {
+            return Ok(DONE);
+        };
+        let mut sequel = Sequel::new(self.decoder, frame.channel, rest);
+        let (method, size_max) = (frame.payload, self.message_size_max);
+        let Some(first) = sequel.first_content(size_max) else {
+            open.assembly = Some(Assembly::AwaitHeader(PublishCall::new(exchange, call)));
+            return Ok(DONE);
+        };
+        let publish = Publish {
+            exchange,
+            routing_key: call.routing_key,
+            mandatory: call.mandatory,
+            immediate: call.immediate,
+            properties: first.properties.raw(),
+            body: first.body,
+        };
+        self.publishes += 1;
+        // What was taken before a refusal is read again, and passed over: its channel is closing then.
+        let taken = open.channel.publish_row(
+            publish,
+            #[inline(always)]
+            || {
+                if self.session.pause().is_some() {
+                    return None;
+                }
+                let content = sequel.next_content(method, size_max)?;
+                self.publishes += 1;
+                Some(content)
+            },
+        );
+        taken.map_err(refused_publish)?;
+        Ok(Accepted::Done {
+            taken: sequel.taken,
+        })
+    }
+
+    /// Takes a content header or body frame on channel ≥ 1.
+    pub(super) fn content(&mut self, frame: Frame<'_>) -> Result<Accepted<'static>, Failure> {
+        let number = frame.channel;
+        let assembly = match self.channels.slot(number) {
+            Some(Slot::Open(open)) => open.assembly.take(),
+            // In flight when the channel was closed.
+            Some(Slot::Closing | Slot::Crossed | Slot::Ended) => return Ok(DONE),
+            None => None,
+        };
+        let Some(assembly) = assembly else {
+            return Err(Cause::from(ProtocolFault::ContentWithoutPublish).at(MethodId::NONE));
+        };
+        let step = match frame.kind {
+            FrameKind::Header => assembly.header(frame.payload),
+            _ => assembly.body(frame.payload, self.message_size_max),
+        };
+        let failed = |fault: ProtocolFault| {
+            let at = fault.method_of_content();
+            Cause::from(fault).at(at)
+        };
+        match step.map_err(failed)? {
+            Step::More(assembly) => self.keep(number, assembly, frame.kind == FrameKind::Header)?,
+            Step::Complete(content) if IncomingBodies::is_large(content.body_size) => {
+                return Ok(Accepted::Large(Box::new(content)));
+            }
+            Step::Complete(content) => self.assembled(number, content)?,
+        }
+        Ok(DONE)
+    }
+
+    /// Keeps a message whose header, or a further part of whose body, has just arrived.
+    fn keep(&mut self, number: u16, mut assembly: Assembly, is_new: bool) -> Result<(), Failure> {
+        let Some(open) = self.channels.open(number) else {
+            return Ok(());
+        };
+        if let Assembly::AwaitBody { content, .. } = &mut assembly {
+            // rabbitmq: a message that is too large is refused for that, whatever else is wrong.
+            if is_new && content.body_size <= self.message_size_max {
+                let PublishCall {
+                    exchange,
+                    routing_key,
+                    ..
+                } = &content.call;
+                let size = content.body_size as usize;
+                let checked =
+                    open.channel
+                        .check_announced(exchange, routing_key, &content.properties, size);
+                checked.map_err(refused_publish)?;
+            }
+            let partial = self.partial.get_or_insert_with(|| {
+                Box::new(PartialMessages::new(
+                    self.session.incoming_bodies(),
+                    self.message_size_max,
+                ))
+            });
+            partial
+                .advance(number, content)
+                .map_err(|cause| cause.at(MethodId::BASIC_PUBLISH))?;
+        }
+        open.assembly = Some(assembly);
+        Ok(())
+    }
+
+    pub(super) fn forget_assembly(&mut self, number: u16) {
+        if let Some(open) = self.channels.open(number) {
+            open.assembly = None;
+        }
+        if let Some(partial) = &mut self.partial {
+            partial.forget(number);
+        }
+    }
+
+    /// Whether a message has begun to arrive and is not complete.
+    pub(crate) fn has_partial_message(&self) -> bool {
+        self.partial
+            .as_ref()
+            .is_some_and(|partial| !partial.is_empty())
+    }
+
+    /// Ends the connection if one of its partial messages has stalled. `is_excused` says that the
+    /// client could not have made progress since the last check.
+    pub(crate) fn check_progress(&mut self, is_excused: bool) -> Result<(), End> {
+        let partial = self.partial.as_mut();
+        let Some(channel) = partial.and_then(|partial| partial.find_stalled(is_excused)) else {
+            return Ok(());
+        };
+        let seconds = STALL_TIME.as_secs();
+        let fault = ProtocolFault::BodyStalled { channel, seconds };
+        Err(End::Closed(Close::fault(&fault, MethodId::BASIC_PUBLISH)))
+    }
+
+    pub(super) async fn publish_large(
+        &mut self,
+        number: u16,
+        content: assembler::Content,
+    ) -> Result<(), Failure> {
+        let _routed = match &self.partial {
+            Some(partial) => {
+                let mut routed = pin!(partial.begin_routing(&content));
+                match futures::poll!(routed.as_mut()) {
+                    Poll::Ready(routed) => Some(routed),
+                    Poll::Pending => {
+                        // The wait may be for this connection's own earlier messages.
+                        self.channels.end_turn();
+                        Some(routed.await)
+                    }
+                }
+            }
+            None => None,
+        };
+        self.assembled(number, content)
+    }
+
+    fn assembled(&mut self, number: u16, mut content: assembler::Content) -> Result<(), Failure> {
+        if let Some(partial) = &mut self.partial {
+            partial
+                .complete(number, &mut content)
+                .map_err(refused_publish)?;
+        }
+        // rabbitmq: refused only when the whole body has come
+        if content.body_size > self.message_size_max {
+            let refusal = Refusal::MessageTooLarge {
+                size: content.body_size,
+                max: self.message_size_max,
+                configured: self.message_size_max < MESSAGE_SIZE_CEILING,
+            };
+            return Err(refused_publish(refusal));
+        }
+        self.complete(
+            number,
+            Publish {
+                exchange: &content.call.exchange,
+                routing_key: &content.call.routing_key,
+                mandatory: content.call.mandatory,
+                immediate: content.call.immediate,
+                properties: &content.properties,
+                body: &content.body,
+            },
+        )
+    }
+
+    fn complete(&mut self, number: u16, publish: Publish<'_>) -> Result<(), Failure> {
+        self.publishes += 1;
+        let Some(open) = self.channels.touch(number) else {
+            return Ok(());
+        };
+        open.channel.publish(publish).map_err(refused_publish)
+    }
+}
+
+fn refused_publish(refusal: Refusal) -> Failure {
+    Cause::from(refusal).at(MethodId::BASIC_PUBLISH)
+}

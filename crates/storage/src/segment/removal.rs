@@ -1,0 +1,164 @@
+//! Releases items, and removes the segments that have no live item left.
+
+use std::sync::atomic::Ordering;
+use std::{io, mem};
+
+use super::{Key, SegmentStore};
+use crate::error::{During, Result};
+use crate::journal::pool::Pool;
+use crate::location::{Location, StoreId};
+
+impl SegmentStore {
+    /// The items are dead. Counts only, so it may be called under the owner's locks; a segment in which
+    /// nothing lives any more is removed by the background thread.
+    pub fn release(&self, store: StoreId, dead: &[Location]) {
+        let Some(held) = self.store(store) else {
+            return;
+        };
+        let mut account = held.account.lock();
+        let emptied = dead
+            .iter()
+            .filter(|place| account.released(place.segment, place.len.into()));
+        let emptied: Vec<Key> = emptied.map(|place| (store, place.segment)).collect();
+        self.note_waste(store, &mut account);
+        drop(account);
+        self.bury(emptied);
+    }
+
+    /// Everything in the store is dead. As cheap as `release`.
+    pub fn drop_store(&self, store: StoreId) {
+        let Some(held) = self.store(store) else {
+            return;
+        };
+        let segments = held.account.lock().released_all();
+        self.bury(
+            segments
+                .into_iter()
+                .map(|segment| (store, segment))
+                .collect(),
+        );
+    }
+
+    pub(super) fn bury(&self, dead: Vec<Key>) {
+        if dead.is_empty() {
+            return;
+        }
+        self.dead.lock().extend(dead);
+        self.bell.ring();
+    }
+
+    /// The segments in which nothing lives since the last call. They count as waste no more.
+    pub(crate) fn condemn_dead(&self) -> Vec<Key> {
+        let mut dead = mem::take(&mut *self.dead.lock());
+        dead.retain(|(store, segment)| {
+            self.store(*store)
+                .is_some_and(|held| held.account.lock().condemn(*segment))
+        });
+        dead
+    }
+
+    /// Takes those of the segments that are still condemned out of the manifest, with one save.
+    pub(crate) fn unlist(&self, keys: &[Key]) -> Result<()> {
+        let Some(manifest) = self.files.manifest() else {
+            return Ok(());
+        };
+        for key in keys {
+            let Some(held) = self.store(key.0) else {
+                continue;
+            };
+            // Under the account's lock: a segment that gets a new item later is listed again.
+            let account = held.account.lock();
+            if account.is_condemned(key.1) {
+                manifest.forget_segment(*key);
+            }
+        }
+        manifest.save_if_listed(keys)
+    }
+
+    /// Removes a condemned segment. One that was a journal file goes back to the journal, if that has use for it.
+    pub(crate) fn remove(
+        &self,
+        key: Key,
+        journal: Option<&Pool>,
+        is_urgent: &dyn Fn() -> bool,
+    ) -> Result<()> {
+        let Some(held) = self.store(key.0) else {
+            return Ok(());
+        };
+        let mut writer = held.writer.lock();
+        let (is_condemned, is_adopted) = {
+            let account = held.account.lock();
+            (account.is_condemned(key.1), account.is_adopted(key.1))
+        };
+        // The open segment may have got new items since.
+        if !is_condemned {
+            return Ok(());
+        }
+        // With the writer held, nobody can list it again before it is gone.
+        self.unlist(&[key])?;
+        writer.forget(key.1);
+        self.files.forget(key);
+        let path = self.files.path(key);
+        let heir = journal.filter(|_| is_adopted);
+        if !heir.map_or(Ok(false), |journal| journal.take_back(&path))? {
+            match self.files.disk().remove_gently(&path, is_urgent) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.during("remove", &path)?,
+            }
+        }
+        let mut account = held.account.lock();
+        account.remove(key.1);
+        if account.is_empty() {
+            // Whoever waits for this writer finds it retired and asks the table again.
+            writer.retired = true;
+            drop(account);
+            self.stores.lock().remove(&key.0);
+            self.store_count.fetch_sub(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::disk::RealDisk;
+    use crate::location::Tier;
+    use crate::options::Options;
+    use crate::segment::Item;
+
+    #[test]
+    fn nobody_who_releases_waits_for_the_removal_of_other_segments() -> Result<()> {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (disk, options) = (Arc::new(RealDisk), Options::default());
+        let segments = SegmentStore::open(
+            disk,
+            dir.path(),
+            Tier::Durable,
+            &options,
+            Arc::default(),
+            None,
+        )?;
+        let (store, body) = (StoreId(1), vec![0; 2 << 20]);
+        let item = Item {
+            id: 1,
+            attributes: 0,
+            parts: &[&body],
+        };
+        let places = segments.append(store, &[item])?;
+        segments.sync(&[store])?;
+        segments.release(store, &places);
+        let was_locked = Cell::new(None);
+        segments.remove(segments.condemn_dead()[0], None, &|| {
+            was_locked.set(Some(
+                segments.dead.is_locked() || segments.stores.is_locked(),
+            ));
+            true
+        })?;
+        assert_eq!(was_locked.get(), Some(false));
+        Ok(())
+    }
+}
