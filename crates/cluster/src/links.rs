@@ -4,11 +4,13 @@
 //! TCP in the broker, a modelled network in the simulator.
 
 mod call_ids;
+mod error;
 mod frame;
 mod handshake;
 mod identity;
 mod identity_exchange;
 mod incoming;
+mod peer;
 mod relay;
 mod security;
 mod tcp;
@@ -27,11 +29,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 pub use self::call_ids::CallNumbers;
+pub use self::error::LinkError;
 pub(crate) use self::frame::{Frame, Kind};
 pub use self::handshake::{Secret, Skill};
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
-pub use self::tcp::{LinkError, TcpOptions, TcpTransport};
+pub use self::tcp::{TcpOptions, TcpTransport};
 use crate::group::NodeId;
 
 /// Calls to other nodes that have no answer yet. Each group has a few for each member.

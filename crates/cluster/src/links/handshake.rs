@@ -17,7 +17,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::tcp::LinkError;
+use super::error::LinkError;
 use crate::group::NodeId;
 
 const MAGIC: [u8; 4] = *b"SLMQ";

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use super::error::LinkError;
 use super::handshake::Skill;
 use super::identity::{Claim, IdentityError, Introduction, NodeIdentity, UniqueId};
-use super::tcp::LinkError;
 use crate::group::NodeId;
 
 const ACCEPTED: u8 = 1;

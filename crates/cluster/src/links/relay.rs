@@ -17,10 +17,11 @@ use storage::StreamId;
 use tokio::io::{AsyncWriteExt, copy, split};
 use tokio::time::{sleep, timeout};
 
+use super::error::LinkError;
 use super::frame::{Frame, Kind};
 use super::handshake::Skill;
+use super::peer::{HANDSHAKE_TIME_MAX, LinkTerms, Peer, Peers};
 use super::security::LinkStream;
-use super::tcp::{HANDSHAKE_TIME_MAX, LinkError, LinkTerms, Peer, Peers};
 use crate::group::NodeId;
 
 /// How long a straight way is waited for alone. A cut network says nothing at all.

@@ -16,10 +16,10 @@ use openraft::{Config, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOErr
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::group::Shared;
 use super::log::RaftLog;
 use super::network::Network;
 use super::pending::{Outcome, Pending, Source};
+use super::shared::Shared;
 use super::snapshot_receive::Spool;
 use super::types::{
     Chunks, Command, Entry, LogId, Raft, SnapshotMeta, SnapshotSource, StorageError,

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::group::Shared;
+use super::shared::Shared;
 use super::types::{LogId, Raft, TypeConfig, Vote};
 use crate::group::NodeId;
 use crate::links::{Frame, Kind};

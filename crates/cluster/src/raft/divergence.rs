@@ -13,7 +13,7 @@
 //! snapshot from beyond the committed entry; and histories whose entries have the same ids, because
 //! the restored member let the same node lead the same term twice.
 
-use super::group::Shared;
+use super::shared::Shared;
 use super::types::{LogId, Vote};
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;

@@ -15,7 +15,8 @@ use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::group::{RaftTimes, Shared};
+use super::options::RaftTimes;
+use super::shared::Shared;
 use super::types::{LogId, Raft};
 use crate::group::NodeId;
 use crate::links::Kind;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::group::Shared;
 use super::pending::{Pending, Source};
+use super::shared::Shared;
 use super::types::Command;
 use crate::group::{Batch, NodeId};
 use crate::links::{Frame, Kind, Skill};

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::bootstrap;
 use super::forwarding::{Forwarded, Step};
-use super::group::Shared;
 use super::network::SnapshotPiece;
 use super::non_member::Shown;
 use super::pending::{Outcome, Pending, Source};
+use super::shared::Shared;
 use super::snapshot_receive::{Arrived, Parts, Spool};
 use super::transfer;
 use super::types::{Chunks, Command, TypeConfig};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::{ChangeMembers, EmptyNode};
 use tokio::time::{Instant, sleep};
 
-use super::group::Shared;
+use super::shared::Shared;
 use super::types::Raft;
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::group::Shared;
+use super::shared::Shared;
 use super::types::{LeaderId, LogId, Raft, Vote};
 use crate::group::NodeId;
 use crate::links::Kind;

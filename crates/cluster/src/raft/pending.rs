@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::group::Shared;
+use super::shared::Shared;
 use crate::group::NodeId;
 use crate::links::Kind;
 use crate::machine::{Abandoned, SnapshotMachine};

@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::forwarding::Step;
-use super::group::Shared;
 use super::inbound::garbled;
+use super::shared::Shared;
 use super::types::{LogId, Raft};
 use crate::group::NodeId;
 use crate::links::{Frame, Kind, Skill};

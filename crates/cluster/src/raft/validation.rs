@@ -7,8 +7,8 @@
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{EmptyNode, EntryPayload, Membership};
 
-use super::group::Shared;
 use super::inflight_append::last_of;
+use super::shared::Shared;
 use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;

@@ -1,0 +1,227 @@
+//! Another node as the TCP transport sees it: its address, the state of the outgoing link, the
+//! frames queued for it, and how to connect to it.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::time::Duration;
+use std::{io, mem};
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::{Mutex, RwLock};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::Notify;
+use tokio::time;
+
+use super::error::LinkError;
+use super::handshake::{self, Secret, Skill, VERSIONS};
+use super::identity::NodeIdentity;
+use super::identity_exchange::{self, Role};
+use super::security::{LinkSecurity, LinkStream};
+use crate::group::NodeId;
+
+/// Bytes that wait for one node. Full when it reads nothing for a while: then frames are refused
+/// that can wait.
+pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Nobody says the others again as long as the link holds, so beyond this it breaks.
+const FLOODED_BYTES: usize = 1 << 30;
+
+pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The other nodes.
+#[derive(Default)]
+pub(super) struct Peers(pub(super) RwLock<HashMap<NodeId, Arc<Peer>>>);
+
+impl Peers {
+    pub(super) fn get(&self, node: NodeId) -> Option<Arc<Peer>> {
+        self.0.read().get(&node).cloned()
+    }
+
+    /// Those that can be reached without another one's help.
+    pub(super) fn next_door(&self) -> Vec<Arc<Peer>> {
+        let peers = self.0.read();
+        let near = peers.values().filter(|peer| peer.is_next_door());
+        near.cloned().collect()
+    }
+}
+
+/// What both ends of every link go by.
+#[derive(Clone)]
+pub(super) struct LinkTerms {
+    pub(super) me: NodeId,
+    pub(super) secret: Secret,
+    pub(super) identity: Arc<NodeIdentity>,
+    pub(super) security: Arc<dyn LinkSecurity>,
+}
+
+/// The way out to one node.
+pub(super) struct Peer {
+    pub(super) node: NodeId,
+    pub(super) address: String,
+    pub(super) waiting: Mutex<Waiting>,
+    pub(super) arrived: Notify,
+    pub(super) flooded: Notify,
+    pub(super) up: AtomicBool,
+    /// Whether the link goes through another node.
+    pub(super) is_relayed: AtomicBool,
+    /// Which of the addresses behind its name is the node's.
+    found_at: Mutex<Option<SocketAddr>>,
+    /// The version of the frames that is agreed on, while the link is up.
+    version: AtomicU16,
+    /// The node has left the cluster, or moved: its link ends and is not made again.
+    gone: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct Waiting {
+    frames: Vec<Bytes>,
+    pub(super) bytes: usize,
+}
+
+impl Peer {
+    pub(super) fn new(node: NodeId, address: String) -> Self {
+        Self {
+            node,
+            address,
+            waiting: Mutex::default(),
+            arrived: Notify::new(),
+            flooded: Notify::new(),
+            up: AtomicBool::new(false),
+            is_relayed: AtomicBool::new(false),
+            found_at: Mutex::default(),
+            version: AtomicU16::new(0),
+            gone: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn end(&self) {
+        self.gone.store(true, Ordering::Release);
+        self.arrived.notify_one();
+    }
+
+    pub(super) fn is_gone(&self) -> bool {
+        self.gone.load(Ordering::Acquire)
+    }
+
+    fn is_next_door(&self) -> bool {
+        self.up.load(Ordering::Acquire) && !self.is_relayed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn has(&self, skill: Skill) -> bool {
+        self.version.load(Ordering::Acquire) >= skill.since()
+    }
+
+    pub(super) fn push(&self, frame: Bytes) -> bool {
+        let mut waiting = self.waiting.lock();
+        // Under the lock, so that nothing is left behind from before a link broke.
+        if !self.up.load(Ordering::Acquire)
+            || waiting.bytes > WAITING_BYTES_MAX && super::Frame::can_wait(&frame)
+        {
+            return false;
+        }
+        if waiting.bytes > FLOODED_BYTES {
+            self.up.store(false, Ordering::Release);
+            self.flooded.notify_one();
+            return false;
+        }
+        waiting.bytes += frame.len();
+        waiting.frames.push(frame);
+        drop(waiting);
+        self.arrived.notify_one();
+        true
+    }
+
+    pub(super) fn set_up(&self, up: bool) {
+        let mut waiting = self.waiting.lock();
+        *waiting = Waiting::default();
+        self.up.store(up, Ordering::Release);
+    }
+
+    /// Takes all that waits, as one piece for the wire.
+    pub(super) fn take(&self, out: &mut BytesMut) {
+        let mut waiting = self.waiting.lock();
+        let frames = mem::take(&mut waiting.frames);
+        waiting.bytes = 0;
+        drop(waiting);
+        for frame in frames {
+            out.extend_from_slice(&(frame.len() as u32).to_le_bytes());
+            out.extend_from_slice(&frame);
+        }
+    }
+
+    /// Opens a stream to the node, and both prove who they are.
+    pub(super) async fn dial(&self, terms: &LinkTerms) -> Result<Box<dyn LinkStream>, LinkError> {
+        // A name may stand for several nodes, each at an address of its own.
+        let addresses = time::timeout(HANDSHAKE_TIME_MAX, lookup_host(&self.address));
+        let addresses = addresses
+            .await
+            .unwrap_or(Err(io::ErrorKind::TimedOut.into()))?;
+        let mut refusal = None;
+        for address in addresses {
+            match self.dial_at(address, terms).await {
+                Ok(stream) => {
+                    *self.found_at.lock() = Some(address);
+                    return Ok(stream);
+                }
+                // What the right node says is worth more than that others are not the one.
+                Err(LinkError::WrongNode { .. }) if refusal.is_some() => {}
+                Err(error) => refusal = Some(error),
+            }
+        }
+        Err(refusal.unwrap_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable).into()))
+    }
+
+    async fn dial_at(
+        &self,
+        address: SocketAddr,
+        terms: &LinkTerms,
+    ) -> Result<Box<dyn LinkStream>, LinkError> {
+        let dialing = async {
+            let mut stream = self.connect(address, terms).await?;
+            self.greet(&mut stream, terms).await?;
+            Ok(stream)
+        };
+        let dialed = time::timeout(HANDSHAKE_TIME_MAX, dialing).await;
+        dialed.unwrap_or(Err(LinkError::TimedOut))
+    }
+
+    async fn connect(
+        &self,
+        address: SocketAddr,
+        terms: &LinkTerms,
+    ) -> Result<Box<dyn LinkStream>, LinkError> {
+        let host = self.address.rsplit_once(':');
+        let host = host.map_or(&self.address[..], |(host, _)| host);
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(terms.security.dialled(stream, host).await?)
+    }
+
+    /// Opens a stream to where the node was found, for somebody else who will do the handshake.
+    pub(super) async fn connect_for_another(
+        &self,
+        terms: &LinkTerms,
+    ) -> Result<Box<dyn LinkStream>, LinkError> {
+        let found_at = *self.found_at.lock();
+        let address = found_at.filter(|_| self.is_next_door());
+        let connecting = self.connect(address.ok_or(LinkError::NoRelay)?, terms);
+        let connected = time::timeout(HANDSHAKE_TIME_MAX, connecting).await;
+        connected.unwrap_or(Err(LinkError::TimedOut))
+    }
+
+    /// Does the handshake as the one who dialled.
+    pub(super) async fn greet(
+        &self,
+        stream: &mut Box<dyn LinkStream>,
+        terms: &LinkTerms,
+    ) -> Result<(), LinkError> {
+        let LinkTerms { me, secret, .. } = terms;
+        let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
+        identity_exchange::exchange(stream, &terms.identity, version, Role::Dialer(*me)).await?;
+        self.version.store(version, Ordering::Release);
+        let node = self.node.0;
+        tracing::debug!(node, version, "negotiated the cluster protocol version");
+        Ok(())
+    }
+}

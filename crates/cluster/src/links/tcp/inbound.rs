@@ -1,0 +1,153 @@
+//! Incoming links: accepts connections from other nodes, reads their frames and answers their
+//! heartbeats.
+
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{self, Instant};
+
+use super::{BEAT_EVERY, ECHO_FORGOTTEN, ECHO_HEARD, ECHO_STRANGER, REDIAL_AFTER_MIN, SILENCE_MAX};
+use crate::links::error::LinkError;
+use crate::links::handshake::{self, VERSIONS};
+use crate::links::identity_exchange::{self, Role};
+use crate::links::incoming::Streams;
+use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkTerms, Peers};
+use crate::links::relay;
+use crate::links::{Acquaintance, Links};
+
+/// Longest frame: a batch at its largest, and then some.
+const FRAME_BYTES_MAX: usize = 576 << 20;
+const READ_BYTES: usize = 256 << 10;
+
+pub(super) async fn listen(
+    links: Weak<Links>,
+    listener: TcpListener,
+    terms: LinkTerms,
+    peers: Arc<Peers>,
+) {
+    let streams = Arc::new(Streams::default());
+    loop {
+        if links.strong_count() == 0 {
+            return;
+        }
+        match time::timeout(Duration::from_secs(1), listener.accept()).await {
+            Ok(Ok((stream, address))) => {
+                let (links, terms) = (links.clone(), terms.clone());
+                let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
+                tokio::spawn(async move {
+                    match serve(links, stream, &terms, &peers, &streams).await {
+                        // It looked who is here, and hung up.
+                        Err(LinkError::Io(error))
+                            if error.kind() == io::ErrorKind::UnexpectedEof =>
+                        {
+                            tracing::debug!(%address, "incoming cluster link closed");
+                        }
+                        Err(LinkError::NoRelay) => {
+                            tracing::debug!(%address, "failed to relay a cluster link");
+                        }
+                        Err(error) => {
+                            tracing::warn!(%address, %error, "incoming cluster link closed");
+                        }
+                        Ok(()) => {}
+                    }
+                });
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "failed to accept a cluster link");
+                time::sleep(REDIAL_AFTER_MIN).await;
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Reads the frames of one node until it hangs up or has taken another way, or carries them on to another one.
+async fn serve(
+    links: Weak<Links>,
+    stream: TcpStream,
+    terms: &LinkTerms,
+    peers: &Peers,
+    streams: &Streams,
+) -> Result<(), LinkError> {
+    let number = streams.next_number();
+    stream.set_nodelay(true)?;
+    let accepting = async {
+        let mut stream = terms.security.accepted(stream).await?;
+        let (from, version) =
+            handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
+        let role = Role::Acceptor(from);
+        let claim =
+            identity_exchange::exchange(&mut stream, &terms.identity, version, role).await?;
+        Ok((stream, from, claim))
+    };
+    let (mut stream, from, _claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
+        .await
+        .unwrap_or(Err(LinkError::TimedOut))?;
+    let mut buffer = BytesMut::with_capacity(READ_BYTES);
+    let mut incoming = None;
+    let mut echoed = Instant::now();
+    loop {
+        buffer.reserve(READ_BYTES);
+        let read = time::timeout(SILENCE_MAX, stream.read_buf(&mut buffer))
+            .await
+            .map_err(|_| LinkError::TimedOut)??;
+        if read == 0 {
+            return Ok(());
+        }
+        let Some(links) = links.upgrade() else {
+            return Ok(());
+        };
+        let known = links.knows(from);
+        while let Some(frame) = next_frame(&mut buffer)? {
+            if incoming.is_none()
+                && let Some(to) = relay::wanted(&frame)
+            {
+                drop(links);
+                let peer = peers.get(to).filter(|_| known == Acquaintance::Member);
+                let peer = peer.ok_or(LinkError::NoRelay)?;
+                return relay::carry(stream, &buffer, from, &peer, terms).await;
+            }
+            let incoming = incoming.get_or_insert_with(|| streams.begin(&links, from, number));
+            let is_heard = incoming.if_newest(|| match known {
+                _ if frame.is_empty() => {}
+                Acquaintance::Member => links.receive(from, frame),
+                Acquaintance::Stranger | Acquaintance::Forgotten => {
+                    links.receive_from_stranger(from, frame);
+                }
+            });
+            if !is_heard {
+                return Ok(());
+            }
+        }
+        // Whatever arrives shows life; a busy link sends no beats.
+        if echoed.elapsed() >= BEAT_EVERY / 2 {
+            let echo = match known {
+                Acquaintance::Member => ECHO_HEARD,
+                Acquaintance::Stranger => ECHO_STRANGER,
+                Acquaintance::Forgotten => ECHO_FORGOTTEN,
+            };
+            stream.write_all(&[echo]).await?;
+            stream.flush().await?;
+            echoed = Instant::now();
+        }
+    }
+}
+
+fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, LinkError> {
+    let Some(len) = buffer.first_chunk::<4>() else {
+        return Ok(None);
+    };
+    let len = u32::from_le_bytes(*len) as usize;
+    if len > FRAME_BYTES_MAX {
+        return Err(LinkError::NotANode);
+    }
+    if buffer.len() < 4 + len {
+        return Ok(None);
+    }
+    buffer.advance(4);
+    Ok(Some(buffer.split_to(len).freeze()))
+}

@@ -1,0 +1,159 @@
+//! The outgoing link to one node: connects, writes the queued frames and heartbeats, and reconnects
+//! when the link breaks.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time;
+
+use super::{BEAT_EVERY, ECHO_FORGOTTEN, ECHO_STRANGER, REDIAL_AFTER_MIN, SILENCE_MAX};
+use crate::links::Links;
+use crate::links::peer::{LinkTerms, Peer, Peers, WAITING_BYTES_MAX};
+use crate::links::relay::{self, Way};
+use crate::links::security::LinkStream;
+
+/// Somebody may have stopped because so much waited.
+const MUCH_BYTES: usize = 512 << 10;
+const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
+
+pub(super) async fn keep_link(
+    links: Weak<Links>,
+    peer: Arc<Peer>,
+    terms: LinkTerms,
+    others: Arc<Peers>,
+) {
+    let mut pause = REDIAL_AFTER_MIN;
+    let mut told = String::new();
+    let mut next = None;
+    while !peer.is_gone() && links.strong_count() > 0 {
+        let way = match next.take() {
+            Some(stream) => Ok(Way::Straight(stream)),
+            None => relay::find_way(&peer, &terms, &others).await,
+        };
+        match way {
+            // Its first word would end the link of the peer that has taken its place.
+            Ok(_) if peer.is_gone() => return,
+            Ok(way) => {
+                told.clear();
+                pause = REDIAL_AFTER_MIN;
+                let through = way.through().map(|node| node.0);
+                let (node, address) = (peer.node.0, &peer.address);
+                tracing::info!(node, address, through, "cluster link is up");
+                next = write_link(&links, &peer, way, &terms).await;
+                tracing::warn!(node, address, through, "cluster link is down");
+                if next.is_some() {
+                    continue;
+                }
+            }
+            Err(error) => {
+                let why = error.to_string();
+                if why != told {
+                    tracing::warn!(
+                        node = peer.node.0,
+                        address = peer.address,
+                        why,
+                        "failed to connect to cluster node"
+                    );
+                    told = why;
+                }
+            }
+        }
+        time::sleep(pause).await;
+        pause = (pause * 2).min(REDIAL_AFTER_MAX);
+    }
+}
+
+/// Writes frames until the link breaks. The other end answers each beat: silence is a broken link.
+/// One that is relayed ends when there is a straight way, which is answered.
+async fn write_link(
+    links: &Weak<Links>,
+    peer: &Arc<Peer>,
+    way: Way,
+    terms: &LinkTerms,
+) -> Option<Box<dyn LinkStream>> {
+    let is_relayed = way.through().is_some();
+    peer.is_relayed.store(is_relayed, Ordering::Release);
+    peer.set_up(true);
+    if let Some(links) = links.upgrade() {
+        links.went_up(peer.node);
+    }
+    let (mut read, mut write) = tokio::io::split(way.into_stream());
+    let echo = async {
+        let mut beat = [0; 1];
+        let mut is_ignored = false;
+        loop {
+            match time::timeout(SILENCE_MAX, read.read(&mut beat)).await {
+                Ok(Ok(count)) if count > 0 => {}
+                _ => return,
+            }
+            let why = match beat[0] {
+                ECHO_STRANGER => "this node has not been admitted to its cluster yet",
+                ECHO_FORGOTTEN => "this node was removed from its cluster",
+                _ => {
+                    // It listens from here on, and has heard nothing of what was said before.
+                    if let (true, Some(links)) = (std::mem::take(&mut is_ignored), links.upgrade())
+                    {
+                        links.went_down(peer.node);
+                        links.went_up(peer.node);
+                    }
+                    continue;
+                }
+            };
+            if !std::mem::replace(&mut is_ignored, true) {
+                tracing::warn!(
+                    node = peer.node.0,
+                    why,
+                    "the other node is ignoring this node's messages"
+                );
+            }
+        }
+    };
+    let writing = async {
+        let mut out = BytesMut::new();
+        loop {
+            let arrived = peer.arrived.notified();
+            peer.take(&mut out);
+            if out.is_empty() {
+                if time::timeout(BEAT_EVERY, arrived).await.is_ok() {
+                    continue;
+                }
+                // A frame of no bytes is a beat.
+                out.extend_from_slice(&0u32.to_le_bytes());
+            }
+            let written = async {
+                write.write_all(&out).await?;
+                write.flush().await
+            };
+            if written.await.is_err() || links.strong_count() == 0 || peer.is_gone() {
+                return;
+            }
+            if let (MUCH_BYTES.., Some(links)) = (out.len(), links.upgrade()) {
+                links.drained();
+            }
+            out.clear();
+            if out.capacity() > WAITING_BYTES_MAX {
+                out = BytesMut::new();
+            }
+        }
+    };
+    let straight = async {
+        match is_relayed {
+            true => relay::straight_way(peer, terms).await,
+            false => std::future::pending().await,
+        }
+    };
+    let next = tokio::select! {
+        () = echo => None,
+        () = peer.flooded.notified() => None,
+        () = writing => None,
+        stream = straight => Some(stream),
+    };
+    peer.set_up(false);
+    if let Some(links) = links.upgrade() {
+        links.went_down(peer.node);
+    }
+    next
+}

@@ -1,0 +1,134 @@
+//! Tests of links between nodes over loopback sockets.
+
+use std::io;
+use std::sync::atomic::AtomicU32;
+
+use storage::StreamId;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time;
+
+use super::*;
+use crate::links::peer::HANDSHAKE_TIME_MAX;
+use crate::links::{Frame, Inbound, Kind, LinkError, LinkStream, Service};
+
+/// A group that counts how often it was told to expect no answers.
+#[derive(Default)]
+struct Asking(AtomicU32);
+
+impl Inbound for Asking {
+    fn receive(&self, _: NodeId, _: Frame) {}
+
+    fn down(&self, _: NodeId) {
+        self.0.fetch_add(1, Ordering::AcqRel);
+    }
+}
+
+impl Asking {
+    async fn was_told(&self, times: u32) {
+        while self.0.load(Ordering::Acquire) < times {
+            time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+struct Node {
+    links: Arc<Links>,
+    transport: Arc<TcpTransport>,
+    address: String,
+}
+
+async fn node(number: u64) -> io::Result<Node> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?.to_string();
+    let links = Links::new(NodeId(number));
+    let options = TcpOptions {
+        peers: Vec::new(),
+        secret: Secret::new("s"),
+        identity: crate::links::identity::tests::identity(),
+        security: None,
+    };
+    let transport = TcpTransport::start(&links, listener, options);
+    Ok(Node {
+        links,
+        transport,
+        address,
+    })
+}
+
+#[tokio::test]
+async fn a_node_that_keeps_silent_and_has_no_relay_is_dialled_again() -> io::Result<()> {
+    let (here, silent) = (node(1).await?, TcpListener::bind("127.0.0.1:0").await?);
+    here.transport
+        .reach(NodeId(2), &silent.local_addr()?.to_string());
+    let _first = silent.accept().await?;
+    time::timeout(4 * HANDSHAKE_TIME_MAX, silent.accept()).await??;
+    Ok(())
+}
+
+/// A broker that passes on all it hears.
+struct Hearing(mpsc::UnboundedSender<Bytes>);
+
+impl Service for Hearing {
+    fn message(&self, _: NodeId, message: Bytes) {
+        let _ = self.0.send(message);
+    }
+
+    fn up(&self, _: NodeId) {}
+
+    fn down(&self, node: NodeId) {
+        self.message(node, "down".into());
+    }
+}
+
+async fn say(stream: &mut Box<dyn LinkStream>, word: &str) -> io::Result<()> {
+    let frame = Frame::write(Kind::Message, StreamId(0), 0, word.as_bytes());
+    let length = (frame.len() as u32).to_le_bytes();
+    stream.write_all(&[&length, &frame[..]].concat()).await
+}
+
+#[tokio::test]
+async fn what_comes_late_on_a_way_that_was_left_does_not_pass_the_new_one() -> Result<(), LinkError>
+{
+    let (here, there) = (node(1).await?, node(2).await?);
+    let (hearing, mut heard) = mpsc::unbounded_channel();
+    let service: Arc<dyn Service> = Arc::new(Hearing(hearing));
+    here.links.serve(Arc::downgrade(&service));
+    let (peer, terms) = (Peer::new(NodeId(1), here.address), &there.transport.terms);
+    let mut used = peer.dial(terms).await?;
+    let unused = peer.dial(terms).await?;
+    let mut new = peer.dial(terms).await?;
+    let mut words = Vec::new();
+
+    say(&mut used, "first").await?;
+    words.extend(heard.recv().await);
+    say(&mut new, "second").await?;
+    words.extend(heard.recv().await);
+    for mut old in [used, unused] {
+        say(&mut old, "late").await?;
+        old.shutdown().await?;
+        old.read_to_end(&mut Vec::new()).await?;
+    }
+    say(&mut new, "third").await?;
+    while words.last().is_some_and(|word| word != "third") {
+        words.extend(heard.recv().await);
+    }
+    assert_eq!(words, ["first", "down", "second", "third"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn what_was_asked_while_the_other_node_had_no_way_back_is_given_up() -> io::Result<()> {
+    let (here, there) = (node(1).await?, node(2).await?);
+    let group = Arc::new(Asking::default());
+    let inbound: Weak<dyn Inbound> = Arc::downgrade(&(Arc::clone(&group) as Arc<dyn Inbound>));
+    here.links.register(StreamId(1), inbound);
+    there.transport.reach(NodeId(1), &here.address);
+    group.was_told(1).await;
+    // The way back ends, and comes again: each time what was asked has no answer.
+    there.transport.leave(NodeId(1));
+    group.was_told(2).await;
+    there.transport.reach(NodeId(1), &here.address);
+    group.was_told(3).await;
+    Ok(())
+}

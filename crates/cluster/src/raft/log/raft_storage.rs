@@ -1,0 +1,133 @@
+//! Implements openraft's log storage traits for [`RaftLog`].
+
+use std::fmt::Debug;
+use std::mem;
+use std::ops::RangeBounds;
+use std::sync::atomic::Ordering;
+
+use openraft::storage::{LogFlushed, RaftLogStorage};
+use openraft::{LogState, RaftLogReader, StorageIOError};
+
+use super::{LogDone, RaftLog};
+use crate::raft::control::Control;
+use crate::raft::types::{Entry, LogId, StorageError, TypeConfig, Vote};
+
+/// Entries in one answer to a member that lags.
+const READ_BYTES_MAX: usize = 4 << 20;
+
+impl RaftLogReader<TypeConfig> for RaftLog {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: R,
+    ) -> Result<Vec<Entry>, StorageError> {
+        Ok(self.read(range, usize::MAX))
+    }
+
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, StorageError> {
+        Ok(self.read(start..end, READ_BYTES_MAX))
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for RaftLog {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+        let state = self.0.state.lock();
+        Ok(LogState {
+            last_purged_log_id: state.purged,
+            last_log_id: state.last_log_id(),
+        })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+        self.0.state.lock().vote = Some(*vote);
+        self.write_control(&Control::Vote(*vote), None)
+            .await
+            .map_err(|error| StorageIOError::write_vote(&error).into())
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
+        Ok(self.0.state.lock().vote)
+    }
+
+    /// Kept for statistics only; `note_committed` writes the index that a restart uses.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        let index = committed.map_or(0, |id| id.index + 1);
+        self.0.commit_index.store(index, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: LogFlushed<TypeConfig>,
+    ) -> Result<(), StorageError>
+    where
+        I: IntoIterator<Item = Entry> + Send,
+        I::IntoIter: Send,
+    {
+        let mut entries = entries.into_iter().peekable();
+        let mut callback = Some(callback);
+        let mut state = self.0.state.lock();
+        while let Some(entry) = entries.next() {
+            let last = entries.peek().is_none();
+            // The journal reports in order: the last record speaks for all before it.
+            let then: LogDone = match callback.take_if(|_| last) {
+                Some(callback) => Box::new(move |result| {
+                    callback.log_io_completed(result.map(|_| ()));
+                }),
+                None => Box::new(|_| {}),
+            };
+            self.append_entry(&mut state, entry, then)
+                .map_err(|error| StorageIOError::write_logs(&error))?;
+        }
+        let void = mem::take(&mut state.void);
+        drop(state);
+        drop(void);
+        if let Some(callback) = callback {
+            callback.log_io_completed(Ok(()));
+        }
+        Ok(())
+    }
+
+    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        let from = log_id.index;
+        self.0.notes.truncated(from);
+        let durable = {
+            let mut state = self.0.state.lock();
+            state.truncate(from);
+            state.written_leader = None;
+            let void = mem::take(&mut state.void);
+            drop(state);
+            drop(void);
+            self.write_control(&Control::Truncate { from }, None)
+        };
+        durable
+            .await
+            .map_err(|error| StorageIOError::write_logs(&error).into())
+    }
+
+    /// openraft asks for this as soon as another member's state has arrived, and would go on as if that were installed. A
+    /// checkpoint would then vouch for entries that no disk here has, and later ones be acknowledged behind a hole.
+    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        if let Some(mut applied) = self.0.applied.get().cloned() {
+            let reached = applied.wait_for(|last| *last >= Some(log_id)).await;
+            reached.map_err(|error| StorageIOError::write_logs(&error))?;
+        }
+        let void = {
+            let mut state = self.0.state.lock();
+            state.purge(log_id);
+            mem::take(&mut state.void)
+        };
+        drop(void);
+        Ok(())
+    }
+}

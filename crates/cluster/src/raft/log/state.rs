@@ -1,0 +1,140 @@
+//! The in-memory state of a Raft log: the vote, the members and the entries that no checkpoint
+//! covers yet. It does no I/O.
+
+use std::collections::VecDeque;
+
+use openraft::EntryPayload;
+use storage::Position;
+
+use crate::group::NodeId;
+use crate::raft::control::Saved;
+use crate::raft::types::{Entry, LeaderId, LogId, StoredMembership, Vote};
+
+/// What is known of the log.
+pub(crate) struct State {
+    pub(crate) vote: Option<Vote>,
+    /// The last entry that is not here any more.
+    pub(crate) purged: Option<LogId>,
+    /// The members as of `purged`.
+    pub(crate) membership: StoredMembership,
+    pub(crate) entries: VecDeque<Logged>,
+    /// See `Control::Behind`.
+    pub(crate) behind: bool,
+    /// The last entry that is logged as committed.
+    pub(crate) committed: Option<LogId>,
+    /// Number of the last control record.
+    pub(crate) control_index: u64,
+    /// Whose batches follow in the stream, as far as it is written.
+    pub(crate) written_leader: Option<LeaderId>,
+    /// Entries that were taken out. Whoever proposed them hears of it when they are dropped, which
+    /// must not happen under the lock.
+    pub(crate) void: Vec<Logged>,
+}
+
+pub(crate) struct Logged {
+    pub(crate) entry: Entry,
+    pub(crate) at: Option<Position>,
+}
+
+impl State {
+    /// A member that led when it stopped leads no more. openraft would go on in the same term; but the
+    /// others may have entries of that term that this disk has not, and the machine decided
+    /// beyond the log what is lost with its memory.
+    pub(crate) fn resign(&mut self, me: NodeId) {
+        if let Some(vote) = &mut self.vote
+            && vote.committed
+            && vote.leader_id.voted_for() == Some(me.0)
+        {
+            vote.committed = false;
+        }
+    }
+
+    pub(super) fn first_index(&self) -> u64 {
+        self.purged.map_or(0, |purged| purged.index + 1)
+    }
+
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
+        let last = self.entries.back().map(|logged| logged.entry.log_id);
+        last.or(self.purged)
+    }
+
+    pub(super) fn get(&self, index: u64) -> Option<&Logged> {
+        let at = index.checked_sub(self.first_index())?;
+        self.entries.get(at as usize)
+    }
+
+    /// Takes an entry in: whatever was there from its index on is void.
+    pub(crate) fn put(&mut self, entry: Entry, at: Option<Position>) -> bool {
+        let first = self.first_index();
+        let Some(place) = entry.log_id.index.checked_sub(first) else {
+            return false;
+        };
+        if place as usize > self.entries.len() {
+            return false;
+        }
+        self.void.extend(self.entries.drain(place as usize..));
+        self.entries.push_back(Logged { entry, at });
+        true
+    }
+
+    pub(crate) fn truncate(&mut self, from: u64) {
+        let keep = from.saturating_sub(self.first_index()) as usize;
+        if keep < self.entries.len() {
+            self.void.extend(self.entries.drain(keep..));
+        }
+    }
+
+    /// Forgets entries up to this one, and remembers the members as of then.
+    pub(crate) fn purge(&mut self, upto: LogId) {
+        while let Some(logged) = self.entries.front()
+            && logged.entry.log_id.index <= upto.index
+        {
+            if let EntryPayload::Membership(members) = &logged.entry.payload {
+                let log_id = Some(logged.entry.log_id);
+                let members = StoredMembership::new(log_id, members.clone());
+                self.note_members(members);
+            }
+            self.void.extend(self.entries.pop_front());
+        }
+        if self.purged.is_none_or(|purged| purged.index < upto.index) {
+            self.purged = Some(upto);
+        }
+    }
+
+    /// The members as of an entry that is not in the log any more, or never was. Older ones than those
+    /// that are known say nothing.
+    pub(crate) fn note_members(&mut self, members: StoredMembership) {
+        if members.log_id() >= self.membership.log_id() {
+            self.membership = members;
+        }
+    }
+
+    /// What must outlive the journal files whose entries go up to `index`.
+    pub(super) fn save(&self, index: Option<u64>) -> Saved {
+        let last = self.last_log_id().map(|last| last.index);
+        let index = index.min(last).max(self.purged.map(|purged| purged.index));
+        let covered = index
+            .and_then(|index| self.get(index))
+            .map(|logged| logged.entry.log_id)
+            .or(self.purged);
+        let mut membership = self.membership.clone();
+        let mut leaders: Vec<(u64, LeaderId)> = Vec::new();
+        for Logged { entry, .. } in &self.entries {
+            let log_id = entry.log_id;
+            if covered.is_some_and(|covered| log_id.index <= covered.index) {
+                if let EntryPayload::Membership(members) = &entry.payload {
+                    membership = StoredMembership::new(Some(log_id), members.clone());
+                }
+            } else if leaders.last().map(|(_, leader)| *leader) != Some(log_id.leader_id) {
+                leaders.push((log_id.index, log_id.leader_id));
+            }
+        }
+        Saved {
+            vote: self.vote,
+            covered,
+            membership,
+            leaders,
+            behind: self.behind,
+        }
+    }
+}

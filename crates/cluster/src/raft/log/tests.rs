@@ -1,0 +1,138 @@
+//! Tests of the Raft log and of the state that it saves.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use openraft::storage::RaftLogStorage;
+
+use super::*;
+use crate::group::NodeId;
+use crate::raft::types::LeaderId;
+
+fn voted(vote: Vote) -> State {
+    State {
+        vote: Some(vote),
+        purged: None,
+        membership: StoredMembership::default(),
+        entries: VecDeque::new(),
+        behind: false,
+        committed: None,
+        control_index: 0,
+        written_leader: None,
+        void: Vec::new(),
+    }
+}
+
+#[test]
+fn a_member_that_led_when_it_stopped_does_not_lead_on() {
+    let mut state = voted(Vote::new_committed(3, 1));
+    state.resign(NodeId(1));
+    assert_eq!(state.vote, Some(Vote::new(3, 1)));
+}
+
+fn members(index: u64, nodes: [u64; 3]) -> StoredMembership {
+    let voters = nodes
+        .into_iter()
+        .collect::<std::collections::BTreeSet<u64>>();
+    let nodes: std::collections::BTreeMap<_, _> = voters
+        .iter()
+        .map(|node| (*node, Default::default()))
+        .collect();
+    let log_id = LogId::new(LeaderId::new(1, 1), index);
+    StoredMembership::new(Some(log_id), openraft::Membership::new(vec![voters], nodes))
+}
+
+#[test]
+fn the_members_of_an_installed_state_are_saved_and_older_ones_do_not_replace_them() {
+    let mut state = voted(Vote::new(3, 1));
+    assert_eq!(state.save(None).membership, StoredMembership::default());
+    state.note_members(members(7, [1, 2, 3]));
+    assert_eq!(state.save(None).membership, members(7, [1, 2, 3]));
+    state.note_members(members(4, [1, 2, 4]));
+    assert_eq!(state.save(None).membership, members(7, [1, 2, 3]));
+    state.note_members(members(9, [2, 3, 5]));
+    assert_eq!(state.save(None).membership, members(9, [2, 3, 5]));
+}
+
+/// A disk that never says that a record is durable.
+struct Unsynced;
+
+impl LogDisk for Unsynced {
+    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
+        mem::forget(done);
+    }
+
+    fn has_room(&self) -> bool {
+        true
+    }
+
+    fn record_bytes_max(&self) -> u64 {
+        u64::MAX
+    }
+}
+
+impl LogNotes for Unsynced {
+    fn durable(&self, _: Position, _: Option<u64>) {}
+}
+
+#[tokio::test]
+async fn the_commit_index_advances_before_entries_are_applied() {
+    let state = voted(Vote::new_committed(3, 1));
+    let disk = Arc::new(Unsynced);
+    let mut log = RaftLog::new(StreamId(1), state, disk.clone(), disk);
+    assert_eq!(log.commit_index(), 0);
+    let committed = LogId::new(LeaderId::new(3, 1), 6);
+    log.save_committed(Some(committed)).await.unwrap();
+    assert_eq!((log.commit_index(), log.committed()), (7, None));
+}
+
+/// The record of an installed state may leave with its file as soon as it is written.
+#[test]
+fn what_is_saved_while_an_installed_state_is_noted_stands_for_that_state() {
+    let disk = Arc::new(Unsynced);
+    let log = RaftLog::new(
+        StreamId(1),
+        voted(Vote::new(3, 1)),
+        disk.clone(),
+        disk.clone(),
+    );
+    let installed = LogId::new(LeaderId::new(2, 2), 40);
+    let noting = std::pin::pin!(log.installed(installed, members(7, [1, 2, 3])));
+    let waker = std::task::Waker::noop();
+    let noted = noting.poll(&mut std::task::Context::from_waker(waker));
+    assert!(noted.is_pending());
+    let saved = log.0.state.lock().save(Some(5));
+    assert_eq!(saved.covered, Some(installed));
+    assert_eq!(saved.membership, members(7, [1, 2, 3]));
+}
+
+#[test]
+fn nothing_vouches_for_a_state_that_has_arrived_until_it_is_installed() {
+    for is_installed in [true, false] {
+        let disk = Arc::new(Unsynced);
+        let log = RaftLog::new(StreamId(1), voted(Vote::new(3, 1)), disk.clone(), disk);
+        let (machine, applied) = watch::channel(None);
+        log.keep_for(applied);
+        let (arrived, mut own) = (LogId::new(LeaderId::new(2, 2), 40), log.clone());
+        let mut purging = Box::pin(own.purge(arrived));
+        assert!((&mut purging).now_or_never().is_none());
+        assert_eq!(log.covered(0).0, None);
+
+        let reached = is_installed.then_some(arrived);
+        machine.send_replace(reached);
+        drop(machine);
+        assert_eq!(
+            purging.now_or_never().map(|end| end.is_ok()),
+            Some(is_installed)
+        );
+        assert_eq!(log.covered(0).0, reached);
+    }
+}
+
+#[test]
+fn a_member_that_followed_remembers_its_leader() {
+    let mut state = voted(Vote::new_committed(3, 2));
+    state.resign(NodeId(1));
+    assert_eq!(state.vote, Some(Vote::new_committed(3, 2)));
+}
