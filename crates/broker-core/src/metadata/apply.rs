@@ -171,10 +171,63 @@ impl Metadata {
         }
     }
 
+    /// Passes a change to the function for its subject.
     fn carry_out(
         &mut self,
         change: &MetadataChange,
         author: Option<&UserName>,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        use MetadataChange as C;
+        match change {
+            C::PutVhost { .. }
+            | C::DeleteVhost { .. }
+            | C::ProtectVhost { .. }
+            | C::TraceVhost { .. }
+            | C::SetVhostDefaults { .. }
+            | C::SetVhostLimits { .. }
+            | C::SetVhostLimit { .. }
+            | C::ClearVhostLimit { .. } => self.apply_vhost_change(change, events),
+            C::PutUser { .. }
+            | C::DeleteUser { .. }
+            | C::SetPassword { .. }
+            | C::SetUserTags { .. }
+            | C::SetUserLimits { .. }
+            | C::SetUserLimit { .. }
+            | C::ClearUserLimit { .. }
+            | C::SetPermission { .. }
+            | C::ClearPermission { .. }
+            | C::SetTopicPermission { .. }
+            | C::ClearTopicPermission { .. } => self.apply_user_change(change, events),
+            C::SetPolicy { .. }
+            | C::DeletePolicy { .. }
+            | C::ReplaceFilePolicies { .. }
+            | C::SetParameter { .. }
+            | C::ClearParameter { .. }
+            | C::SetGlobalParameter { .. }
+            | C::ClearGlobalParameter { .. } => self.apply_policy_change(change, events),
+            C::DeclareExchange { .. }
+            | C::DeleteExchange { .. }
+            | C::DeclareQueue(_)
+            | C::DeleteQueue(_)
+            | C::RemoveQueue { .. }
+            | C::EndConnection { .. }
+            | C::DropTransient { .. }
+            | C::Bind { .. }
+            | C::Unbind { .. } => self.apply_topology_change(change, author, events),
+            C::JoinNode { .. }
+            | C::AssignClusterId { .. }
+            | C::AssignHome { .. }
+            | C::ForgetNode { .. }
+            | C::SetMember { .. }
+            | C::SetDefaults { .. } => self.apply_cluster_change(change, events),
+        }
+    }
+
+    /// Applies a change to a virtual host, its defaults or its limits.
+    fn apply_vhost_change(
+        &mut self,
+        change: &MetadataChange,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         use MetadataChange as C;
@@ -191,6 +244,18 @@ impl Metadata {
                 self.set_vhost_limit(vhost, name, value, events)
             }
             C::ClearVhostLimit { vhost, name } => self.clear_vhost_limit(vhost, name, events),
+            _ => unreachable!("the caller passes only vhost changes"),
+        }
+    }
+
+    /// Applies a change to a user, or to a user's limits or permissions.
+    fn apply_user_change(
+        &mut self,
+        change: &MetadataChange,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        use MetadataChange as C;
+        match change {
             C::PutUser {
                 user,
                 password_hash,
@@ -245,6 +310,18 @@ impl Metadata {
                 vhost,
                 exchange,
             } => self.clear_topic_permission(user, vhost, exchange.as_ref(), events),
+            _ => unreachable!("the caller passes only user changes"),
+        }
+    }
+
+    /// Applies a change to policies or runtime parameters.
+    fn apply_policy_change(
+        &mut self,
+        change: &MetadataChange,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        use MetadataChange as C;
+        match change {
             C::SetPolicy {
                 vhost,
                 scope,
@@ -275,6 +352,19 @@ impl Metadata {
                 self.clear_global_parameter(name, events);
                 Ok(())
             }
+            _ => unreachable!("the caller passes only policy changes"),
+        }
+    }
+
+    /// Applies a change to exchanges, queues or bindings.
+    fn apply_topology_change(
+        &mut self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        use MetadataChange as C;
+        match change {
             C::DeclareExchange {
                 vhost,
                 exchange,
@@ -335,6 +425,18 @@ impl Metadata {
                 let wanted = binding::Wanted::new(source, destination, key, arguments);
                 self.unbind(vhost, wanted, *connection, events)
             }
+            _ => unreachable!("the caller passes only topology changes"),
+        }
+    }
+
+    /// Applies a change to the nodes of the cluster or its defaults.
+    fn apply_cluster_change(
+        &mut self,
+        change: &MetadataChange,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        use MetadataChange as C;
+        match change {
             C::JoinNode {
                 node,
                 address,
@@ -364,6 +466,7 @@ impl Metadata {
                 self.set_defaults(*defaults, events);
                 Ok(())
             }
+            _ => unreachable!("the caller passes only cluster changes"),
         }
     }
 

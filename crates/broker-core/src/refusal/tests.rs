@@ -199,7 +199,7 @@ fn what_is_locked_is_405() {
 }
 
 #[test]
-fn what_does_not_fit_is_406() {
+fn invalid_declarations_and_deletions_are_406() {
     on_channel(
         Refusal::UnknownExchangeType {
             exchange_type: "bogus".into(),
@@ -274,6 +274,10 @@ fn what_does_not_fit_is_406() {
         "invalid arg 'x-consumer-timeout' for queue 'cq' in vhost '/' of queue type \
          rabbit_classic_queue",
     );
+}
+
+#[test]
+fn invalid_publishes_and_channel_operations_are_406() {
     on_channel(
         Refusal::UserIdMismatch {
             claimed: "bob".into(),
