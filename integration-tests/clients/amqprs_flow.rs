@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use integration_tests::Trial;
 use tokio::sync::watch;
 
-use crate::{alarms, flow_stories};
+use crate::{alarms, flow_scenarios};
 
 const MESSAGES: usize = 300;
 const CAPACITY: i32 = 20;
@@ -210,7 +210,7 @@ async fn leave(connection: Connection) {
 }
 
 fn all_stories(address: SocketAddr, name: impl Fn() -> String) {
-    flow_stories::tell_all(name, |queue, confirm, shared| {
+    flow_scenarios::tell_all(name, |queue, confirm, shared| {
         story(address, queue, confirm, shared)
     });
 }

@@ -12,7 +12,7 @@ use lapin::options::{
 use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
 
-use crate::{alarms, flow_stories};
+use crate::{alarms, flow_scenarios};
 
 const MESSAGES: usize = 300;
 const CAPACITY: i32 = 20;
@@ -124,7 +124,7 @@ async fn story(
 }
 
 fn all_stories(address: SocketAddr, name: impl Fn() -> String) {
-    flow_stories::tell_all(name, |queue, confirm, shared| {
+    flow_scenarios::tell_all(name, |queue, confirm, shared| {
         story(address, queue, confirm, shared)
     });
 }

@@ -3,11 +3,11 @@
 
 mod alarms;
 mod amqprs_flow;
-mod flow_stories;
+mod flow_scenarios;
 mod lapin_client;
+mod lapin_fixture;
 mod lapin_flow;
-mod lapin_scene;
-mod load_tool;
+mod load_generator;
 mod more_clients;
 mod quorum_consumers;
 mod quorum_policies;

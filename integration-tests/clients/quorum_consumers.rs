@@ -11,7 +11,7 @@ use lapin::options::{
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Consumer};
 
-use crate::lapin_scene::{Scene, back, body, header, scene, table, text, until};
+use crate::lapin_fixture::{Scene, back, body, header, scene, table, text, until};
 
 async fn consume(
     channel: &Channel,

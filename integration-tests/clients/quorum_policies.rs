@@ -5,7 +5,7 @@ use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use serde_json::{Value as Json, json};
 
-use crate::lapin_scene::{Scene, back, body, header, scene, text, until};
+use crate::lapin_fixture::{Scene, back, body, header, scene, text, until};
 
 /// The value of a setting and where it comes from.
 fn setting(scene: &Scene, queue: &str, key: &str) -> (Json, String) {

@@ -7,7 +7,7 @@ use lapin::BasicProperties;
 use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 
-use crate::lapin_scene::{Scene, back, body, header, scene, table, text};
+use crate::lapin_fixture::{Scene, back, body, header, scene, table, text};
 
 #[test]
 fn returns_are_counted_over_a_crash_and_the_limit_dead_letters() {

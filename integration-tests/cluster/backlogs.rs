@@ -3,7 +3,7 @@
 use integration_tests::request::basic_consume;
 use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 
-use crate::trio::Trio;
+use crate::local_cluster::Trio;
 
 /// One message of each is 200 MiB.
 const QUEUES: usize = 100;

@@ -12,7 +12,7 @@ use integration_tests::{
 };
 use tempfile::TempDir;
 
-use crate::trio::{SMALL, Trio};
+use crate::local_cluster::{SMALL, Trio};
 
 const QUEUES: [&str; 2] = ["quorum", "classic"];
 

@@ -7,11 +7,11 @@
 //! ```
 
 #[allow(dead_code, reason = "the tests of the cluster use the rest")]
-mod machines;
+mod host;
+#[allow(dead_code, reason = "the tests of the cluster use the rest")]
+mod local_cluster;
 #[allow(dead_code, reason = "the tests of the cluster use the rest")]
 mod net;
-#[allow(dead_code, reason = "the tests of the cluster use the rest")]
-mod trio;
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use integration_tests::request::queue_declare;
 use integration_tests::{Channel, ConsumerSpec, Properties, Publication, QueueSpec};
 
-use crate::trio::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio};
 
 const QUEUES_USUALLY: u32 = 10_000;
 /// Declares that wait for their answers at once.

@@ -2,8 +2,8 @@
 
 use integration_tests::{BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec};
 
+use crate::local_cluster::{SMALL, Trio};
 use crate::readiness::expect_readiness;
-use crate::trio::{SMALL, Trio};
 
 const QUEUES: [&str; 2] = ["quorum", "classic"];
 

@@ -5,7 +5,7 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::trio::Trio;
+use crate::local_cluster::Trio;
 
 /// Creates the virtual host with a delayed exchange that leads to `q`, and publishes to it, all through one node.
 fn create_and_delay(trio: &Trio, node: u64, text: &str) -> Channel {

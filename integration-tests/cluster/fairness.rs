@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use integration_tests::{ConsumerSpec, Publication, QueueSpec};
 
-use crate::trio::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio};
 
 /// Messages that each publisher keeps unconsumed: many times the capacity.
 const BACKLOG: usize = 200;

@@ -7,9 +7,9 @@ use integration_tests::request::queue_delete;
 use integration_tests::{ConsumerSpec, Publication, QueueSpec, expect_soon};
 
 use crate::clients::{LINES, line};
-use crate::machines::Machines;
-use crate::scene::{FAULT, Scene, turns};
-use crate::trio::{NODES, Trio, others};
+use crate::host::Machines;
+use crate::local_cluster::{NODES, Trio, others};
+use crate::scenario::{FAULT, Scene, turns};
 
 /// The same on machines that have what the scenario needs.
 fn play_on(

@@ -6,8 +6,8 @@ use std::process::Command;
 use integration_tests::ports::free_addresses;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 
+use crate::local_cluster::Trio;
 use crate::readiness::expect_readiness;
-use crate::trio::Trio;
 
 /// Declares a queue through node 1 and fills it with confirmed messages.
 fn fill(trio: &Trio, queue: &QueueSpec, name: &str, count: u64) {

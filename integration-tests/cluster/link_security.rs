@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
-use crate::trio::Trio;
+use crate::local_cluster::Trio;
 
 /// Files of an authority and of a certificate for this machine.
 struct Certificates(tempfile::TempDir);

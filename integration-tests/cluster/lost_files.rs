@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use crate::backup::{declare, publish, take_numbered};
-use crate::trio::{SMALL, Trio};
+use crate::local_cluster::{SMALL, Trio};
 
 const MESSAGES: u32 = 150;
 

@@ -1,42 +1,42 @@
 //! Three real processes as a cluster: clients on any node, the death of nodes, the loss of a
 //! majority, and a restart of all; in `faults` what happens to it under load.
 
-mod across;
 mod backlogs;
 mod backup;
+mod catch_up;
+mod classic_queues;
 mod clients;
-mod coming_back;
 mod conversion;
+mod cross_node;
 mod deleted_vhost;
 mod dev_cluster;
 mod fairness;
-mod faltering;
 mod faults;
-mod handing_over;
+mod flow_control;
 mod history;
-mod holds;
-mod homes;
+mod host;
 mod identity;
-mod in_hand;
 mod invariants;
+mod leader_transfer;
 mod link_security;
-mod links;
+mod local_cluster;
 mod lost_files;
-mod machines;
 mod maintenance;
-mod members;
+mod membership;
 mod metadata;
 mod net;
 mod overview;
+mod partitions;
+mod paused_leader;
 mod readiness;
+mod replicas;
 mod retries;
-mod roster;
-mod scene;
+mod scenario;
 mod small_journal;
 mod soak;
 mod tenants;
-mod through_a_follower;
-mod trio;
+mod unacked;
+mod via_follower;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -44,7 +44,7 @@ use std::time::{Duration, Instant};
 use integration_tests::request::queue_declare;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon};
 
-use crate::trio::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio};
 
 /// Queues enough that each node leads some.
 const QUEUES: usize = 8;

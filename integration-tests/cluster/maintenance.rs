@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use integration_tests::expect_soon;
 use serde_json::json;
 
-use crate::trio::{Trio, name_of};
+use crate::local_cluster::{Trio, name_of};
 use crate::{declare_all, publish_all, queues};
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Barrier;
 use integration_tests::request::queue_declare;
 use integration_tests::{Channel, ExchangeSpec, Publication, QueueSpec, expect_soon};
 
-use crate::trio::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio};
 
 fn subscribe(channel: &Channel, queue: &str, exchange: &str) {
     channel.declare(&QueueSpec::durable(queue));

@@ -6,7 +6,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::trio::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio};
 
 fn list(http: &Http, path: &str) -> Vec<Value> {
     let listed = http.ok("GET", path, None);

@@ -4,7 +4,7 @@ use integration_tests::expect_soon;
 use integration_tests::http::{Answer, Http};
 use serde_json::json;
 
-use crate::trio::{Trio, name_of};
+use crate::local_cluster::{Trio, name_of};
 use crate::{declare_all, queues};
 
 fn probe(trio: &Trio, node: u64, path: &str) -> Answer {

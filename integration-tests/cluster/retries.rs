@@ -2,7 +2,7 @@
 
 use integration_tests::{ExchangeSpec, QueueSpec};
 
-use crate::trio::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio};
 
 #[test]
 fn a_dead_letter_is_retried_only_for_the_targets_that_refused_it_on_any_node() {

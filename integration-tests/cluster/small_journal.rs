@@ -12,9 +12,9 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
-use crate::members::members;
-use crate::scene::turns;
-use crate::trio::{NODES, SMALL, Trio, name_of, others};
+use crate::local_cluster::{NODES, SMALL, Trio, name_of, others};
+use crate::replicas::members;
+use crate::scenario::turns;
 
 const ALL: [u64; 3] = [1, 2, 3];
 const LOST_AFTER: Duration = Duration::from_secs(20);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use integration_tests::{Connection, Login, expect_soon};
 use serde_json::json;
 
-use crate::trio::Trio;
+use crate::local_cluster::Trio;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 

@@ -8,10 +8,10 @@ mod flood;
 mod interrupted;
 mod load;
 mod oracle;
+mod requeue_storm;
 mod restart;
 mod retries;
 mod stop;
-mod storm;
 
 use std::env;
 use std::str::FromStr;

@@ -4,7 +4,7 @@
 mod bounded;
 mod crash;
 mod hostile_memory;
-mod wire;
+mod signals;
 
 use integration_tests::{Channel, QueueSpec};
 

@@ -5,9 +5,9 @@ use serde_json::{Value as Json, json};
 
 use crate::channel::{Channel, expect_soon};
 use crate::connection::Connection;
+use crate::fixture::Trial;
 use crate::http::{Answer, Http, Request};
 use crate::login::Login;
-use crate::trial::Trial;
 
 /// A virtual host that is deleted after its test.
 #[derive(Debug)]

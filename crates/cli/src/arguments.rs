@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
 fn after_help() -> String {
     format!(
         "The object can also come before the command: `sluicectl queues list`.\n\n{}",
-        crate::classic::help::summary()
+        crate::rabbitmqctl::help::summary()
     )
 }
 

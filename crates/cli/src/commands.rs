@@ -31,8 +31,8 @@ pub(crate) mod wait;
 use clap::Parser;
 
 use crate::arguments::{Arguments, Command};
+use crate::command_context::Shell;
 use crate::failure::Result;
-use crate::shell::Shell;
 
 /// Runs a command of our own grammar.
 pub(crate) fn execute(arguments: Arguments) -> Result<()> {

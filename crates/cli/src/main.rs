@@ -2,23 +2,23 @@
 //!
 //! It speaks HTTP as anybody could; must not know the broker's crates, but for `settings`, which
 //! judges policy files where no broker is. One file holds one group of commands; `arguments` is the
-//! grammar, `called_as` what people type from memory.
+//! grammar, `aliases` what people type from memory.
 
+mod aliases;
 mod arguments;
-mod called_as;
-mod classic;
+mod command_context;
 mod commands;
 mod contexts;
 mod failure;
-mod kinds;
+mod object_kinds;
 mod output;
 mod progress;
 mod rabbitmqadmin;
-mod shell;
+mod rabbitmqctl;
 
 use std::process::ExitCode;
 
-use crate::called_as::Invocation;
+use crate::aliases::Invocation;
 use crate::failure::Failure;
 
 fn main() -> ExitCode {
@@ -32,10 +32,10 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
-    match called_as::invocation(std::env::args_os()) {
+    match aliases::invocation(std::env::args_os()) {
         Invocation::Native(arguments) => commands::execute(commands::parse(arguments)),
         Invocation::Admin(arguments) => rabbitmqadmin::run(arguments),
-        Invocation::Classic(arguments) => classic::run(arguments),
-        Invocation::Plugins(arguments) => classic::plugins::run(&arguments),
+        Invocation::Classic(arguments) => rabbitmqctl::run(arguments),
+        Invocation::Plugins(arguments) => rabbitmqctl::plugins::run(&arguments),
     }
 }

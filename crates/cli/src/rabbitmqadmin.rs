@@ -11,8 +11,8 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 
+use crate::aliases::{admin_command, declares_user};
 use crate::arguments::Shared;
-use crate::called_as::{admin_command, declares_user};
 use crate::commands;
 use crate::failure::{Failure, Result};
 use crate::output::TableStyle;
@@ -76,7 +76,7 @@ fn split_flag(word: &str) -> (&str, Option<&str>) {
 /// Returns true if the command that `before` names has a flag of its own with this name.
 fn belongs_to_command(flag: &str, before: &[String]) -> bool {
     match flag {
-        "-c" | "-k" => crate::called_as::verb_at(before).is_some(),
+        "-c" | "-k" => crate::aliases::verb_at(before).is_some(),
         "-p" | "--password" => declares_user(before),
         _ => false,
     }

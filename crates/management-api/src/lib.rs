@@ -7,29 +7,29 @@
 mod access;
 mod client;
 mod cluster;
+mod diagnostics;
 mod disk;
 mod error;
 mod feature;
 mod flow;
 mod health;
 #[cfg(feature = "client")]
-mod http;
+mod http_client;
 mod import;
-mod insight;
+mod incident;
 mod message;
-mod operator;
+mod move_messages;
+mod operator_key;
 mod page;
 mod policy;
 mod rate;
 mod reload;
-mod relocation;
 #[cfg(feature = "client")]
 mod server_verifier;
 pub mod text;
 #[cfg(feature = "client")]
 mod tls_connector;
 mod topology;
-mod trouble;
 mod vhost;
 
 pub use access::{Permission, TopicPermission, User, WhoAmI};
@@ -42,20 +42,22 @@ pub use cluster::{
     MemoryBreakdown, MemoryTotals, Node, ObjectTotals, Overview, QueueTotals,
     SampleRetentionPolicies,
 };
+pub use diagnostics::{
+    ConsumerLoad, EventShape, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
+    RouteAnswer, RouteQuestion, RoutedTo,
+};
 pub use disk::{Disk, DiskForecast, DiskPin, QueueDisk};
 pub use error::ErrorBody;
 pub use feature::{DeprecatedFeature, FeatureFlag};
 pub use flow::{AlarmLimits, ChannelHold, HeldBy, HeldChannel, QueueFlow};
 pub use health::{Alarm, Health};
 #[cfg(feature = "client")]
-pub use http::{Answered, Client, ClientError, ClientOptions, api_path, encoded};
+pub use http_client::{Answered, Client, ClientError, ClientOptions, api_path, encoded};
 pub use import::{ImportItem, ImportReport};
-pub use insight::{
-    ConsumerLoad, EventShape, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
-    RouteAnswer, RouteQuestion, RoutedTo,
-};
+pub use incident::{DeadLettersHeld, Incident, IncidentCount};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
-pub use operator::{
+pub use move_messages::{MessageFilter, MoveReport, MoveRequest, MoveSample, MoveTarget};
+pub use operator_key::{
     KEY_FILE_NAME, KEY_FILE_ROUTE, KeyFileLocation, OPERATOR, OPERATOR_KEY_HEADER, OperatorKey,
     new_secret, read_operator_key,
 };
@@ -63,7 +65,5 @@ pub use page::Page;
 pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
-pub use relocation::{MessageFilter, MoveReport, MoveRequest, MoveSample, MoveTarget};
 pub use topology::{Binding, Exchange, Queue, QueueCountsOnly, QueueFigures};
-pub use trouble::{DeadLettersHeld, Incident, IncidentCount};
 pub use vhost::{Vhost, VhostMetadata};

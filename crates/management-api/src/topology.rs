@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::client::{ConnectionDetails, Consumer};
 use crate::flow::QueueFlow;
+use crate::incident::DeadLettersHeld;
 use crate::rate::{MessageStats, Rate};
-use crate::trouble::DeadLettersHeld;
 
 /// A queue. Lists omit the fields that only the detailed form has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

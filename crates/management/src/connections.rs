@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use crate::held_body::holding;
+use crate::guarded_body::holding;
 use crate::paths;
 use crate::write_timeout::WriteTimeout;
 

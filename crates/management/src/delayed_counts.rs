@@ -10,7 +10,7 @@ use broker_core::metadata::{ExchangeRecord, Vhost};
 use serde_json::{Value, json};
 
 use crate::list::ListQuery;
-use crate::neighbours::{self, Question};
+use crate::peers::{self, Question};
 use crate::state::Api;
 
 /// What other nodes hold for transient delayed exchanges, by the id of the exchange's store.
@@ -25,7 +25,7 @@ impl DelayedCounts {
             return counts;
         }
         let query = ListQuery::default();
-        for row in neighbours::ask_all(api, Question::DelayedMessages, None, &query).await {
+        for row in peers::ask_all(api, Question::DelayedMessages, None, &query).await {
             if let Ok((store, messages)) = serde_json::from_value::<(u64, u64)>(row) {
                 let sum = counts.0.entry(store).or_default();
                 *sum = sum.saturating_add(messages);

@@ -5,37 +5,37 @@
 //! shell says what to listen on.
 
 mod access;
-mod apart;
+mod blocking;
 mod body;
+mod bottleneck;
 mod compression;
 mod connections;
 mod cross_origin;
 mod delayed_counts;
 mod error;
-mod held_body;
+mod guarded_body;
 mod internal_client;
 mod json;
 mod list;
 mod memory_budget;
 mod methods;
 mod name_filter;
-mod neighbours;
 mod operator_access;
 mod options;
+mod path_params;
 mod paths;
+mod peers;
 mod process;
 mod prometheus;
 mod reload;
+mod render;
 mod request_body;
 mod routes;
-mod segments;
 mod server;
-mod show;
-mod starting;
+mod startup;
 mod state;
 mod statistics;
 mod time;
-mod verdict;
 mod write_timeout;
 
 pub use options::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions};

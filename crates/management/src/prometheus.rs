@@ -6,15 +6,15 @@
 mod channels;
 mod exchanges;
 mod exposition;
+mod extensions;
 mod flow;
 mod identity;
 mod incidents;
 mod node;
-mod objects;
-mod own;
 mod queues;
 mod reload;
-mod stored;
+mod scope;
+mod storage;
 mod totals;
 
 use axum::Router;
@@ -25,7 +25,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 
 use crate::access::Monitor;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::compression;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -33,7 +33,7 @@ use crate::methods::{Methods, get};
 use crate::name_filter::NameFilter;
 use crate::state::Api;
 use exposition::Exposition;
-use objects::{Grouping, Scope};
+use scope::{Grouping, Scope};
 
 /// The metrics listener: no login unless the configuration asks for one.
 pub(crate) fn paths(state: Api) -> Router {
@@ -93,10 +93,10 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
         channels::write_all(api, &scope, out);
         exchanges::write_all(api, &scope, out);
         totals::write_global(api, out);
-        own::write_ages(api, &scope, out);
-        own::write_flow(api, out);
-        stored::write(api, out);
-        stored::write_logs(api, &scope, out);
+        extensions::write_ages(api, &scope, out);
+        extensions::write_flow(api, out);
+        storage::write(api, out);
+        storage::write_logs(api, &scope, out);
         incidents::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
@@ -115,10 +115,10 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
         channels::write_all(api, &scope, out);
         exchanges::write_all(api, &scope, out);
         totals::write_global(api, out);
-        own::write_ages(api, &scope, out);
-        own::write_flow(api, out);
-        stored::write(api, out);
-        stored::write_logs(api, &scope, out);
+        extensions::write_ages(api, &scope, out);
+        extensions::write_flow(api, out);
+        storage::write(api, out);
+        storage::write_logs(api, &scope, out);
         incidents::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
@@ -171,7 +171,7 @@ const PARTS: &[(&[&str], Write)] = &[
     (&["auth_attempt_metrics"], |api, _, out| {
         node::write_logins(api, "detailed_", out);
     }),
-    (&["ra_metrics"], stored::write_logs),
+    (&["ra_metrics"], storage::write_logs),
     (&["vhost_status"], totals::write_vhosts),
     (&["exchange_bindings"], totals::write_exchange_bindings),
     (&["exchange_names"], totals::write_exchange_names),

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{ApiError, Result};
-use crate::held_body::holding;
+use crate::guarded_body::holding;
 use crate::memory_budget::Reservation;
 use crate::state::Api;
 

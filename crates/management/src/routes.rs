@@ -6,20 +6,19 @@ pub(crate) mod clients;
 mod cluster;
 pub(crate) mod consumers;
 mod definitions;
+pub(crate) mod diagnostics;
 mod disk;
 mod events;
 mod exchanges;
 mod features;
 mod health;
 mod incidents;
-pub(crate) mod insight;
 mod limits;
 mod logins;
 pub(crate) mod messages;
 pub(crate) mod nodes;
 mod openapi;
 pub(crate) mod overview;
-mod pages;
 mod parameters;
 mod permissions;
 mod policies;
@@ -28,6 +27,7 @@ mod quorum;
 mod reload;
 mod users;
 mod vhosts;
+mod web_ui;
 
 use axum::Router;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -80,7 +80,7 @@ fn all() -> Paths {
         .merge(reload::paths())
         .merge(logins::paths().holding_secrets())
         .merge(health::paths())
-        .merge(insight::paths())
+        .merge(diagnostics::paths())
         .merge(events::paths())
         .merge(disk::paths())
         .merge(incidents::paths())
@@ -92,7 +92,7 @@ pub(crate) fn api(state: Api) -> Router {
     let prefix = state.options().path_prefix.trim_matches('/').to_owned();
     let served = Router::new()
         .nest("/api", all().router)
-        .merge(pages::paths(&prefix));
+        .merge(web_ui::paths(&prefix));
     let served = match prefix.as_str() {
         "" => served,
         _ => Router::new().nest(&format!("/{prefix}"), served),

@@ -13,7 +13,7 @@ use crate::connections;
 use crate::options::{ListenerInfo, ManagementOptions};
 use crate::prometheus;
 use crate::routes;
-use crate::starting;
+use crate::startup;
 use crate::state::Api;
 
 /// The HTTP side of a broker. Cheap to clone.
@@ -110,7 +110,7 @@ impl HttpServer {
     /// # Errors
     /// The address is taken, not allowed or not there.
     pub fn bind_probes_of(address: SocketAddr, startup: Startup) -> io::Result<Self> {
-        Self::bind(address, starting::probe_routes(startup), None, PROBES_MAX)
+        Self::bind(address, startup::probe_routes(startup), None, PROBES_MAX)
     }
 
     /// Listens where the API will be served, and answers 503 with what `startup` describes. Must be
@@ -123,7 +123,7 @@ impl HttpServer {
         startup: Startup,
         tls: Option<TlsAcceptor>,
     ) -> io::Result<Self> {
-        Self::bind(address, starting::api_routes(startup), tls, PROBES_MAX)
+        Self::bind(address, startup::api_routes(startup), tls, PROBES_MAX)
     }
 
     fn bind(

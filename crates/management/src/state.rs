@@ -15,9 +15,9 @@ use tokio::sync::Semaphore;
 
 use crate::error::Result;
 use crate::memory_budget::MemoryBudget;
-use crate::neighbours::Teller;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
+use crate::peers::Teller;
 use crate::reload::ReloadDoor;
 use crate::statistics::{self, Statistics};
 use crate::time::now_ms;

@@ -7,13 +7,13 @@ use tokio::task::JoinSet;
 
 use crate::client::{ClientFault, ClientOptions, Connection};
 use crate::clock::now_ns;
-use crate::crew::Crew;
+use crate::control::{Order, Orders};
 use crate::driver::Outcome;
-use crate::figures::{LiveCounts, Tally};
 use crate::options::{Churn, LoadOptions};
-use crate::orders::{Order, Orders};
+use crate::stats::{LiveCounts, Tally};
 use crate::topology::{QueueDeclaration, declare_queue, delete_queue};
 use crate::uri::Endpoint;
+use crate::workers::Crew;
 
 const CHANNEL: u16 = 1;
 

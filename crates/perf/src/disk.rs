@@ -7,9 +7,9 @@
 
 use serde::Serialize;
 
-use crate::course::Second;
 use crate::interrupt::Interrupt;
 use crate::options::DiskOptions;
+use crate::phases::Second;
 use crate::progress::Progress;
 use crate::random::Random;
 use crate::run::run;

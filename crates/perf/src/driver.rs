@@ -14,10 +14,10 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::client::{ClientFault, Connection, WRITE_BYTES_MAX, acknowledge_close, closing_fault};
 use crate::clock::{Alarm, now_ns};
-use crate::figures::{LiveCounts, Tally};
-use crate::orders::Orders;
+use crate::control::Orders;
 use crate::roles::publisher::PublishRecord;
 use crate::roles::{Role, Turn};
+use crate::stats::{LiveCounts, Tally};
 
 pub(crate) struct Driver {
     connection: Connection,

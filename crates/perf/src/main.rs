@@ -3,11 +3,11 @@
 //! | part | files, in reading order |
 //! |---|---|
 //! | what was asked for | `options`, `uri`, `arguments`, `scenario` |
-//! | one connection | `client`, `driver`, `roles`, `orders` |
+//! | one connection | `client`, `driver`, `roles`, `control` |
 //! | one message | `body`, `pacing`, `confirms`, `verify` |
-//! | one run | `plan`, `topology`, `crew`, `course`, `churn`, `run` |
+//! | one run | `plan`, `topology`, `workers`, `phases`, `churn`, `run` |
 //! | many runs | `compare`, `disk`, `soak` |
-//! | what came of it | `figures`, `process`, `syncs`, `machine`, `progress`, `report` |
+//! | what came of it | `stats`, `process`, `fsync_count`, `host`, `progress`, `report` |
 //!
 //! Knows the wire (`amqp`) and nothing of our broker's inside: what it measures, it measures alike
 //! on every broker.
@@ -19,16 +19,15 @@ mod client;
 mod clock;
 mod compare;
 mod confirms;
-mod course;
-mod crew;
+mod control;
 mod disk;
 mod driver;
-mod figures;
+mod fsync_count;
+mod host;
 mod interrupt;
-mod machine;
 mod options;
-mod orders;
 mod pacing;
+mod phases;
 mod plan;
 mod process;
 mod progress;
@@ -38,18 +37,19 @@ mod roles;
 mod run;
 mod scenario;
 mod soak;
-mod syncs;
+mod stats;
 mod topology;
 mod uri;
 mod verify;
+mod workers;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 
-use course::Watched;
 use interrupt::Interrupt;
 use options::{Cli, Command, CompareOptions, DiskOptions, RunOptions, SoakOptions};
+use phases::Watched;
 use progress::Progress;
 use run::RunSpec;
 

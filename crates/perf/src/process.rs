@@ -1,6 +1,6 @@
 //! What the kernel tells of a process and a folder: CPU time, memory, system calls, disk.
 //!
-//! The only reader of the broker's data folder. Counts of fsync are not in /proc: see `syncs`.
+//! The only reader of the broker's data folder. Counts of fsync are not in /proc: see `fsync_count`.
 
 use std::fs;
 use std::io;

@@ -3,8 +3,8 @@
 
 use std::io::{IsTerminal, Write};
 
-use crate::course::Second;
-use crate::figures::Counts;
+use crate::phases::Second;
+use crate::stats::Counts;
 
 const MEBIBYTE: f64 = 1_048_576.0;
 

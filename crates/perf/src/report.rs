@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use crate::client::ServerIdentity;
 use crate::clock::seconds_between;
-use crate::course::{CourseRecord, Drain, Second};
-use crate::figures::{Counts, Percentiles, Tally, rate};
-use crate::machine::Machine;
+use crate::host::Machine;
+use crate::phases::{CourseRecord, Drain, Second};
 use crate::process::IoCounts;
+use crate::stats::{Counts, Percentiles, Tally, rate};
 use crate::verify::Findings;
 
 pub(crate) use text::run_text;

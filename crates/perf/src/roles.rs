@@ -4,7 +4,7 @@
 pub(crate) mod consumer;
 mod incoming;
 pub(crate) mod publisher;
-mod service;
+mod service_time;
 mod template;
 mod transaction;
 
@@ -14,8 +14,8 @@ use amqp::protocol::{AMQPClass, channel};
 use amqp::{Method, encode_method};
 
 use crate::client::ClientFault;
-use crate::figures::Tally;
-use crate::orders::Orders;
+use crate::control::Orders;
+use crate::stats::Tally;
 use consumer::Consumer;
 use publisher::Publisher;
 

@@ -8,22 +8,22 @@ use crate::arguments::property_block;
 use crate::body::{Filler, IDENTITY_BYTES, RunMark};
 use crate::churn::ChurnPlan;
 use crate::client::{ClientFault, ClientOptions, ServerIdentity};
-use crate::course::{self, CourseRecord, Schedule, Watched};
-use crate::crew::{Crew, Materials};
-use crate::figures::Tally;
+use crate::control::Orders;
+use crate::fsync_count::SyncCounter;
+use crate::host::Machine;
 use crate::interrupt::Interrupt;
-use crate::machine::Machine;
 use crate::options::{LoadOptions, OptionFault};
-use crate::orders::Orders;
+use crate::phases::{self, CourseRecord, Schedule, Watched};
 use crate::plan::Plan;
 use crate::process;
 use crate::progress::Progress;
 use crate::random::Random;
 use crate::report::{BrokerFigures, Evidence, RunReport};
-use crate::syncs::SyncCounter;
+use crate::stats::Tally;
 use crate::topology::{Control, Topology};
 use crate::uri::Endpoint;
 use crate::verify::{Findings, Ledgers, Published};
+use crate::workers::{Crew, Materials};
 
 /// What to run against whom.
 #[derive(Clone, Debug)]
@@ -139,7 +139,7 @@ async fn carry_churn(
     let crew = churn.start(&listeners);
     let connections = crew.size();
     let schedule = Schedule::of(&spec.load, connections, 0, 1);
-    let record = course::run(crew, orders, schedule, &spec.watched, interrupt, progress).await;
+    let record = phases::run(crew, orders, schedule, &spec.watched, interrupt, progress).await;
     Ran {
         record,
         findings: Findings::default(),
@@ -163,7 +163,7 @@ async fn carry_messages(
     let connections = crew.size();
     let (producers, consumers) = (plan.producers.len(), plan.consumers.len());
     let schedule = Schedule::of(&spec.load, producers, consumers, plan.copies);
-    let mut record = course::run(crew, orders, schedule, &spec.watched, interrupt, progress).await;
+    let mut record = phases::run(crew, orders, schedule, &spec.watched, interrupt, progress).await;
     let findings = if unverifiable(&spec.load).is_none() {
         ledgers.findings(&published(&mut record, producers))
     } else {

@@ -5,8 +5,8 @@
 use clap::Parser;
 
 use crate::client::ClientOptions;
-use crate::course::Watched;
 use crate::options::{LoadOptions, OptionFault, Target};
+use crate::phases::Watched;
 use crate::run::RunSpec;
 
 /// The longest scenario file that is read, in bytes.

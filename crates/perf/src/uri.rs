@@ -1,6 +1,6 @@
 //! Broker addresses: `amqp://user:password@host:port/vhost`, and `amqps:` for TLS.
 //!
-//! Knows the text only; opening a socket is `link`'s. A password is never displayed.
+//! Knows the text only; opening a socket is `socket`'s. A password is never displayed.
 
 use std::fmt;
 use std::str::FromStr;

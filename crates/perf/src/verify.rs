@@ -3,14 +3,14 @@
 //! Each queue has a ledger of the streams that flow into it, shared by the queue's consumers and
 //! locked once per read of a socket. Knows sequence numbers only, no frames and no brokers.
 
-mod seen;
+mod sequence_set;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustc_hash::FxHashMap;
 
-pub(crate) use seen::SequenceSet;
-use seen::{Seen, Sight};
+pub(crate) use sequence_set::SequenceSet;
+use sequence_set::{Seen, Sight};
 
 /// How many lost messages are named.
 const EXAMPLES_MAX: usize = 8;

@@ -7,13 +7,13 @@
     reason = "a stand-in that fails should fail its test"
 )]
 
-#[path = "cli/stand_in.rs"]
-mod stand_in;
+#[path = "cli/mock_broker.rs"]
+mod mock_broker;
 
 use std::process::{Command, Output};
 
+use mock_broker::{Fault, StandIn};
 use serde_json::Value as Json;
-use stand_in::{Fault, StandIn};
 
 fn perf(words: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sluicemq-perf"))

@@ -5,27 +5,27 @@
 mod accept_loss;
 mod allocator;
 mod boot_definitions;
-mod check;
+mod check_config;
 mod check_data;
-mod convert;
+mod config_warnings;
+mod convert_to_cluster;
 mod definitions_dry_run;
 mod descriptors;
-mod directory;
 mod exec_as;
 mod failure;
-mod findings;
 mod first_run;
 mod link_tls;
 mod listen;
+mod listener_tasks;
 mod logging;
 mod node;
-mod notify;
 mod options;
 mod reload;
 mod restore;
-mod serving;
 mod shell_support;
 mod signals;
+mod systemd;
+mod user_directory;
 mod vhost_defaults;
 mod wiring;
 
@@ -46,8 +46,8 @@ fn main() -> ExitCode {
         platform::keep_new_files_private();
     }
     let done = match &options.task {
-        Some(Task::CheckConfig) => check::configuration(&options.sources()),
-        Some(Task::Explain { key }) => check::explain(key.as_deref(), &options.sources()),
+        Some(Task::CheckConfig) => check_config::configuration(&options.sources()),
+        Some(Task::Explain { key }) => check_config::explain(key.as_deref(), &options.sources()),
         Some(Task::CheckData { dir, salvage }) => {
             return check_data::run(dir, salvage.as_deref());
         }
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
         }
         Some(Task::ManPages { dir }) => shell_support::write_man_pages(dir),
         Some(Task::AcceptLoss { dir }) => return accept_loss::run(dir),
-        Some(Task::ConvertToCluster) => convert::run(&options.sources()),
+        Some(Task::ConvertToCluster) => convert_to_cluster::run(&options.sources()),
         Some(Task::Restore {
             backup,
             new_cluster,

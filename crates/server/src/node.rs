@@ -15,13 +15,13 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::descriptors::DescriptorBudget;
-use crate::directory::MetadataDirectory;
 use crate::failure::Failure;
+use crate::listener_tasks::{Addresses, Serving};
 use crate::logging::LogLevel;
 use crate::reload::{Parts, Reload};
-use crate::serving::{Addresses, Serving};
 use crate::signals::{Drained, Signals, Wish, drain};
-use crate::{boot_definitions, findings, first_run, link_tls, listen, notify, wiring};
+use crate::user_directory::MetadataDirectory;
+use crate::{boot_definitions, config_warnings, first_run, link_tls, listen, systemd, wiring};
 
 const AMQP: &str = "listeners.amqp";
 const AMQPS: &str = "listeners.amqps";
@@ -70,10 +70,10 @@ pub(crate) async fn run(
     // rabbitmq: Testcontainers and scripts wait for these words
     tracing::info!("Server startup complete");
     eprintln!("{addresses}");
-    notify::ready();
+    systemd::ready();
     let cause = until_stop(&mut serving, &broker, &mut reload, &mut signals).await;
     tracing::info!("stopping");
-    notify::stopping();
+    systemd::stopping();
     let patience = reload.settings().shutdown.drain_timeout.as_duration();
     let ended = match drain(stop(serving, &broker), signals.stop(), patience).await {
         Drained::Wholly(ended) => ended,
@@ -388,5 +388,5 @@ fn tell_settings(loaded: &Loaded) {
     for settings::Changed { key, value, origin } in &loaded.changed {
         tracing::info!(key, value, %origin, "setting differs from its default");
     }
-    findings::log(loaded);
+    config_warnings::log(loaded);
 }

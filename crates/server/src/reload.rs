@@ -4,7 +4,7 @@
 //! What can change while the broker runs does so for clients that come from then on. Of the rest
 //! is said that it waits for the next start.
 
-mod watched;
+mod debounce;
 
 use std::path::{Path, PathBuf};
 
@@ -24,8 +24,8 @@ use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
 use crate::logging::LogLevel;
 use crate::vhost_defaults::VhostDefaults;
-use crate::{findings, first_run, notify, wiring};
-use watched::Watched;
+use crate::{config_warnings, first_run, systemd, wiring};
+use debounce::Watched;
 
 /// Beginnings of the keys whose new value counts at once.
 const LIVE: &[&str] = &[
@@ -170,14 +170,14 @@ impl<'a> Reload<'a> {
 
     /// Reads everything again.
     pub(crate) async fn again(&mut self) {
-        notify::reloading();
+        systemd::reloading();
         self.configuration.settle(configuration_print(self.sources));
         self.read_configuration();
         self.certificates.settle(certificates_print(&self.settings));
         self.read_certificates();
         self.policies.settle(policies_print(&self.settings));
         self.read_policies().await;
-        notify::ready();
+        systemd::ready();
     }
 
     /// Looks whether files have changed, and reads those that have.
@@ -275,7 +275,7 @@ impl<'a> Reload<'a> {
         self.set_alarm_limits(&wanted);
         self.parts.broker.set_levers(wiring::levers(&wanted));
         self.settings = wanted;
-        findings::log(&loaded);
+        config_warnings::log(&loaded);
         tracing::info!(
             log_level = self.settings.log.level,
             changed = live.join(", "),

@@ -22,7 +22,7 @@ use settings::{
 };
 use tls::{CertificateName, ClientCertificates, NamedCertificate, SanKind, TlsOptions, TlsVersion};
 
-use crate::serving::Addresses;
+use crate::listener_tasks::Addresses;
 
 /// Whom an empty broker starts with; the customary environment variables win.
 pub(crate) fn first_user(

@@ -6,7 +6,7 @@
 //! Policy files are read here, too: of the rules this crate knows those of policies, so that a
 //! file can be judged before a broker sees it. Only this crate reads YAML.
 
-mod check;
+mod encoding;
 mod error;
 mod explain;
 mod key_path;
@@ -19,10 +19,11 @@ mod policy_files;
 mod rabbitmq_conf;
 mod scalar;
 mod sections;
+mod validate;
 mod watch;
-mod written_text;
 mod yaml;
 
+pub use encoding::written_text;
 pub use error::{Fault, Origin, Place, Problem, SettingsError};
 pub use explain::{Explanation, explain, key_names};
 pub use load::{
@@ -44,7 +45,6 @@ pub use sections::{
     VhostLimits,
 };
 pub use watch::Fingerprint;
-pub use written_text::written_text;
 pub use yaml::parse_yaml;
 
 #[cfg(test)]

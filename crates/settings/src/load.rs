@@ -10,7 +10,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::check;
+use crate::encoding::written_text;
 use crate::error::{Fault, Origin, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
@@ -18,7 +18,7 @@ use crate::layer::{self, Layer, Source};
 use crate::overlay::{self, Changed};
 use crate::rabbitmq_conf::{self, ConfLine, Finding};
 use crate::sections::{Settings, Tls};
-use crate::written_text::written_text;
+use crate::validate;
 use crate::yaml;
 
 /// Environment variables that start so are keys: `SLUICEMQ__LIMITS__HEARTBEAT`.
@@ -124,7 +124,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, SettingsError> {
     layers.append(&mut rabbitmq.layers);
     layers.extend(later);
     let mut settings = overlay::settle(&layers)?;
-    let whole = check::whole(&settings);
+    let whole = validate::whole(&settings);
     stop_on(
         whole
             .into_iter()

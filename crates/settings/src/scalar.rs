@@ -4,25 +4,25 @@
 //! again. Nothing here knows files, keys or layers; who found a bad value names the place.
 
 mod byte_size;
-mod cap;
+mod count_limit;
+mod duration;
+mod enums;
 mod listen;
 mod secret;
-mod span;
 mod timeout;
 mod watermark;
-mod words;
 
 pub use byte_size::ByteSize;
-pub use cap::Cap;
-pub use listen::{Listen, Port};
-pub use secret::Secret;
-pub use span::Span;
-pub use timeout::Timeout;
-pub use watermark::Watermark;
-pub use words::{
+pub use count_limit::Cap;
+pub use duration::Span;
+pub use enums::{
     ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, Lever, LogFormat,
     LoginFrom, QueueType, SanType, TimeoutAction, TlsVersion,
 };
+pub use listen::{Listen, Port};
+pub use secret::Secret;
+pub use timeout::Timeout;
+pub use watermark::Watermark;
 
 /// A value that could not be read from its text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

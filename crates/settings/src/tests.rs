@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::*;
 
-mod faults;
+mod errors;
 mod layers;
 mod reference_file;
 

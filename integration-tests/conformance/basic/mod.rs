@@ -4,7 +4,7 @@ mod ack;
 mod cancel;
 mod consume;
 mod get;
-mod in_a_row;
+mod pipelining;
 mod prefetch;
 mod publish;
 mod recover;

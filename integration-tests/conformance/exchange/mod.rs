@@ -7,8 +7,8 @@ mod declare;
 mod delete;
 mod firehose;
 mod headers;
+mod plugin_types;
 mod route;
-mod special;
 mod topic;
 
 use integration_tests::{Channel, ExchangeSpec, Publication, QueueSpec, Trial};

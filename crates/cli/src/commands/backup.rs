@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::HumanBytes;
 
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result, UNAVAILABLE};
 use crate::progress;
-use crate::shell::Shell;
 
 /// Save a consistent copy of the running node or cluster, with all definitions and durable
 /// messages. `sluicemq restore` reads it.

@@ -5,9 +5,9 @@ use management_api::api_path;
 use serde_json::{Map, Value, json};
 
 use crate::arguments::DeclaredArguments;
+use crate::command_context::Shell;
 use crate::failure::{DATA, Failure, Result};
-use crate::kinds::exchange_in_path;
-use crate::shell::Shell;
+use crate::object_kinds::exchange_in_path;
 
 /// Where a binding leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

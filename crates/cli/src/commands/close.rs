@@ -6,10 +6,10 @@ use clap::{Args, Subcommand};
 use management_api::{Client, api_path, encoded};
 use serde_json::Value;
 
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
 use crate::output::count_of;
 use crate::progress;
-use crate::shell::Shell;
 
 /// Close client connections.
 #[derive(Debug, Subcommand)]

@@ -4,8 +4,8 @@ use clap::Subcommand;
 use management_api::api_path;
 use serde_json::json;
 
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result, USAGE};
-use crate::shell::Shell;
 
 /// The nodes that make up the cluster.
 #[derive(Debug, Subcommand)]

@@ -3,9 +3,9 @@
 use clap::Subcommand;
 use serde_json::json;
 
+use crate::command_context::Shell;
 use crate::contexts::{Context, Contexts, URL_DEFAULT};
 use crate::failure::{Failure, Result};
-use crate::shell::Shell;
 
 use super::declare::read_secret;
 

@@ -7,9 +7,9 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::arguments::{DeclaredArguments, Named, json_object};
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
-use crate::kinds::exchange_in_path;
-use crate::shell::Shell;
+use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
 use super::doctor::warn_if_idle;

@@ -4,9 +4,9 @@ use clap::{Args, Subcommand};
 use management_api::api_path;
 
 use crate::arguments::Named;
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
-use crate::kinds::exchange_in_path;
-use crate::shell::Shell;
+use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
 

@@ -3,9 +3,9 @@
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::command_context::{Shell, print, print_error};
 use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
-use crate::shell::{Shell, print, print_error};
 
 /// Check the broker for problems and list them, most severe first.
 #[derive(Args, Debug)]

@@ -4,8 +4,8 @@ use clap::Args;
 use management_api::{Client, ClientError};
 use serde_json::{Value, json};
 
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result, UNAVAILABLE};
-use crate::shell::Shell;
 
 /// Run a health check.
 #[derive(Args, Debug)]

@@ -6,10 +6,10 @@ use clap::Args;
 use management_api::encoded;
 use serde_json::Value;
 
+use crate::command_context::{Shell, watch};
 use crate::failure::Result;
-use crate::kinds::Kind;
+use crate::object_kinds::Kind;
 use crate::output::Format;
-use crate::shell::{Shell, watch};
 
 /// Most items of a page that the API gives.
 const PAGE_MAX: usize = 500;

@@ -10,9 +10,9 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use super::queue::About;
+use crate::command_context::{Shell, print};
 use crate::failure::{DATA, Failure, Result};
 use crate::output::{cell, count_of, escape, unescaped};
-use crate::shell::{Shell, print};
 
 /// Check, compare and apply policy files.
 #[derive(Debug, Subcommand)]

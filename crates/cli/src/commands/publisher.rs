@@ -4,9 +4,9 @@ use clap::Subcommand;
 use management_api::api_path;
 use serde_json::Value;
 
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
 use crate::output::cell;
-use crate::shell::Shell;
 
 /// Diagnose a publisher.
 #[derive(Debug, Subcommand)]

@@ -4,10 +4,10 @@ use clap::Args;
 use management_api::{Client, api_path};
 
 use crate::arguments::Named;
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
 use crate::output::count_of;
 use crate::progress;
-use crate::shell::Shell;
 
 /// Remove all ready messages from a queue.
 #[derive(Args, Debug)]

@@ -5,9 +5,9 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::arguments::Named;
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
 use crate::output::{Table, cell, duration_ms, escape};
-use crate::shell::Shell;
 
 /// Diagnose a queue.
 #[derive(Debug, Subcommand)]

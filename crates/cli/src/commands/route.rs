@@ -5,9 +5,9 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::arguments::key_value;
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
-use crate::kinds::exchange_in_path;
-use crate::shell::Shell;
+use crate::object_kinds::exchange_in_path;
 
 /// Show which queues a message would be routed to, and why.
 #[derive(Args, Debug)]

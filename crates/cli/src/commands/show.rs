@@ -3,9 +3,9 @@
 use clap::Args;
 
 use crate::arguments::Named;
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result};
-use crate::kinds::Kind;
-use crate::shell::Shell;
+use crate::object_kinds::Kind;
 
 /// Shows one object.
 #[derive(Args, Debug)]

@@ -4,8 +4,8 @@ use clap::{Args, ValueEnum};
 use management_api::encoded;
 use serde_json::Value;
 
+use crate::command_context::{Shell, watch};
 use crate::failure::Result;
-use crate::shell::{Shell, watch};
 
 use super::list::pause;
 
@@ -64,7 +64,7 @@ impl Top {
     }
 
     fn look(&self, shell: &Shell) -> Result<()> {
-        let list = crate::kinds::Kind::Queues.path(shell.vhost_named(), "");
+        let list = crate::object_kinds::Kind::Queues.path(shell.vhost_named(), "");
         let size = self.count.clamp(1, 500);
         let sort = encoded(self.by.field());
         let path = format!("{list}?page=1&page_size={size}&sort={sort}&sort_reverse=true");

@@ -6,9 +6,9 @@ use clap::Subcommand;
 use management_api::{ClientError, api_path};
 use serde_json::Value;
 
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result, TEMPORARY};
 use crate::output::count_of;
-use crate::shell::Shell;
 
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_millis(200);

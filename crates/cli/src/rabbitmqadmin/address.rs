@@ -70,7 +70,8 @@ pub(super) fn url(settings: &Settings) -> Result<String> {
         true => ("https", "localhost", HTTPS_PORT),
         false => ("http", "127.0.0.1", HTTP_PORT),
     };
-    let host = crate::shell::host_in_url(settings.get(Setting::Host).unwrap_or(default_host));
+    let host =
+        crate::command_context::host_in_url(settings.get(Setting::Host).unwrap_or(default_host));
     let port: u16 = match settings.get(Setting::Port) {
         None | Some("") => default_port,
         Some(port) => port

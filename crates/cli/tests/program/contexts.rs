@@ -1,6 +1,6 @@
 //! Brokers under names.
 
-use crate::stage::{Ran, Stage};
+use crate::support::{Ran, Stage};
 
 #[test]
 fn a_context_is_used_until_another_one_is_and_a_dash_goes_back() {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::stage::Stage;
+use crate::support::Stage;
 
 const NAME: &str = "a\tb\x1b[2J\x7f\u{9b}\u{202e}";
 const ESCAPED: &str = "a\\tb\\u001b[2J\\u007f\\u009b\\u202e";

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::stage::Stage;
+use crate::support::Stage;
 
 fn stage() -> Stage {
     let stage = Stage::set();

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::Stdio;
 
-use crate::stage::{Ran, Stage};
+use crate::support::{Ran, Stage};
 
 #[test]
 fn every_verb_works_after_the_default_user_is_deleted() {

@@ -1,6 +1,5 @@
 //! The built program against a broker in this process: one story a test.
 
-mod classic;
 mod contexts;
 mod escaping;
 mod import_report;
@@ -8,5 +7,6 @@ mod local_access;
 mod native;
 mod policies;
 mod rabbitmqadmin;
+mod rabbitmqctl;
 mod self_signed;
-mod stage;
+mod support;

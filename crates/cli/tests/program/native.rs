@@ -1,6 +1,6 @@
 //! Our own grammar.
 
-use crate::stage::{Ran, Stage};
+use crate::support::{Ran, Stage};
 
 #[test]
 fn queues_are_declared_listed_and_deleted() {

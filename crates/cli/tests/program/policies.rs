@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::stage::Stage;
+use crate::support::Stage;
 
 const FILE: &str = "vhosts:
   /:
@@ -23,7 +23,7 @@ fn a_faulty_file_is_told_with_line_and_nearest_key_and_needs_no_broker() {
     let stage = Stage::set();
     let file = stage.folder().join("p.yaml");
     fs::write(&file, FILE.replace("max-length: 7", "max-lenght: 7")).expect("written");
-    let ran = crate::stage::Ran::of(
+    let ran = crate::support::Ran::of(
         stage
             .command()
             .args(["policy", "check", "p.yaml"])

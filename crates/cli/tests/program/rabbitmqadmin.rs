@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use serde_json::{Value, json};
 use tls::{ClientCertificates, TlsOptions, TlsVersion};
 
-use crate::stage::{Ran, Stage};
+use crate::support::{Ran, Stage};
 
 /// Returns a stage with the link `rabbitmqadmin`, and the user `app` in the virtual host `shop`.
 fn stage() -> Stage {

@@ -3,7 +3,7 @@
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 use tls::{ClientCertificates, TlsOptions, TlsVersion};
 
-use crate::stage::{Ran, Stage};
+use crate::support::{Ran, Stage};
 
 /// Returns the parameters of a certificate as `openssl req -x509` makes it.
 fn marked_as_ca(common_name: &str, alternative_names: &[&str]) -> CertificateParams {

@@ -8,7 +8,7 @@ use broker_core::metadata::QueueId;
 
 use super::exposition::Kind::{Counter, Gauge};
 use super::exposition::{Exposition, Labels};
-use super::objects::{Labelled, Scope};
+use super::scope::{Labelled, Scope};
 use crate::state::Api;
 
 /// A channel at one moment.

@@ -8,7 +8,7 @@ use broker_core::{ExchangeName, VhostName};
 use super::channels::QueueNames;
 use super::exposition::Kind::{Counter, Gauge};
 use super::exposition::{Exposition, Labels};
-use super::objects::{Labelled, Scope};
+use super::scope::{Labelled, Scope};
 use crate::delayed_counts::delayed_exchanges;
 use crate::state::Api;
 

@@ -7,7 +7,7 @@ use broker_core::metadata::QueueRecord;
 
 use super::exposition::Exposition;
 use super::exposition::Kind::{self, Counter, Gauge};
-use super::objects::Scope;
+use super::scope::Scope;
 use crate::state::Api;
 
 const MS_PER_S: f64 = 1000.0;

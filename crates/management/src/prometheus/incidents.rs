@@ -4,9 +4,9 @@ use broker::observe::QueueView;
 
 use super::exposition::Exposition;
 use super::exposition::Kind::{self, Counter, Gauge};
-use super::objects::Scope;
 use super::queues;
-use crate::show::REASONS;
+use super::scope::Scope;
+use crate::render::REASONS;
 use crate::state::Api;
 
 /// One figure of queues: kind, name, help, number.

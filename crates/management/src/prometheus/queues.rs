@@ -8,7 +8,7 @@ use broker_core::settings::QueueKind;
 
 use super::exposition::Kind::Gauge;
 use super::exposition::{Exposition, Labels};
-use super::objects::{Labelled, Scope};
+use super::scope::{Labelled, Scope};
 use crate::state::Api;
 
 impl Labelled for QueueView {

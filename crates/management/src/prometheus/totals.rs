@@ -6,7 +6,7 @@ use broker_core::settings::QueueKind;
 
 use super::exposition::Exposition;
 use super::exposition::Kind::{Counter, Gauge};
-use super::objects::Scope;
+use super::scope::Scope;
 use crate::state::Api;
 
 const PROTOCOL: (&str, &str) = ("protocol", "amqp091");

@@ -11,14 +11,14 @@ use management_api::Binding;
 
 use super::{GET, GET_DELETE, GET_POST, Paths, resource};
 use crate::access::Caller;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
+use crate::path_params::Path;
 use crate::paths::{encoded_segment, exchange_name, form_encoded};
-use crate::segments::Path;
-use crate::show;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -56,13 +56,13 @@ pub(super) fn from_exchange(vhost: &Vhost, exchange: &str) -> Vec<Binding> {
         queues.sort_unstable();
         let implicit = queues.into_iter();
         return implicit
-            .map(|queue| show::implicit_binding(vhost.name(), queue))
+            .map(|queue| render::implicit_binding(vhost.name(), queue))
             .collect();
     }
     let bindings = vhost.bindings_from(exchange);
     bindings
         .iter()
-        .map(|binding| show::binding(vhost.name(), binding))
+        .map(|binding| render::binding(vhost.name(), binding))
         .collect()
 }
 
@@ -70,14 +70,14 @@ pub(super) fn from_exchange(vhost: &Vhost, exchange: &str) -> Vec<Binding> {
 pub(super) fn to_destination(vhost: &Vhost, destination: &Destination) -> Vec<Binding> {
     let implicit = match destination {
         Destination::Queue(queue) if vhost.queue(queue.as_str()).is_some() => {
-            Some(show::implicit_binding(vhost.name(), queue))
+            Some(render::implicit_binding(vhost.name(), queue))
         }
         _ => None,
     };
     let bindings = vhost.bindings_to(destination);
     let bound = bindings
         .iter()
-        .map(|binding| show::binding(vhost.name(), binding));
+        .map(|binding| render::binding(vhost.name(), binding));
     implicit.into_iter().chain(bound).collect()
 }
 
@@ -89,7 +89,7 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
             let seen = vhosts.filter(|vhost| caller.sees_into(&metadata, vhost.name()));
             seen.flat_map(all).collect()
         };
-        Ok(query.answer_whole(rows, show::json))
+        Ok(query.answer_whole(rows, render::json))
     })
     .await
 }
@@ -107,7 +107,7 @@ async fn list_of_vhost(
             caller.enter(&metadata, &vhost)?;
             all(metadata.vhost(&vhost)?)
         };
-        Ok(query.answer_whole(rows, show::json))
+        Ok(query.answer_whole(rows, render::json))
     })
     .await
 }
@@ -174,7 +174,7 @@ async fn between(
     let ends = Ends::of(&vhost, &source, &kind, &destination)?;
     let metadata = api.broker().metadata();
     caller.enter(&metadata, &ends.vhost)?;
-    Ok(query.answer_whole(ends.bindings(metadata.vhost(&ends.vhost)?), show::json))
+    Ok(query.answer_whole(ends.bindings(metadata.vhost(&ends.vhost)?), render::json))
 }
 
 async fn bind(
@@ -206,7 +206,7 @@ async fn bind(
     api.apply(change).await?;
     // As the binding keeps them.
     arguments.sort();
-    let properties_key = show::properties_key(&key, &arguments);
+    let properties_key = render::properties_key(&key, &arguments);
     let location = format!(
         "{}/{}",
         form_encoded(destination.name()),
@@ -234,7 +234,7 @@ async fn one(
         let mut bindings = bindings.iter();
         bindings.find(|binding| binding.properties_key == name)
     });
-    Ok(query.answer_one(show::json(found.ok_or(ApiError::ObjectNotFound)?)))
+    Ok(query.answer_one(render::json(found.ok_or(ApiError::ObjectNotFound)?)))
 }
 
 /// What listings may call the binding that a path names: the same, or what it is when a name out of a
@@ -263,7 +263,7 @@ async fn unbind(
         listed_names(key).into_iter().find_map(|name| {
             let mut bindings = bindings.iter();
             let found = bindings
-                .find(|binding| show::properties_key(&binding.key, &binding.arguments) == name);
+                .find(|binding| render::properties_key(&binding.key, &binding.arguments) == name);
             found.cloned()
         })
     };

@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use super::consumers::{self, Which};
 use super::{GET, GET_DELETE, Paths, resource};
 use crate::access::Caller;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::neighbours::{self, Question};
-use crate::segments::Path;
-use crate::show::{self, stats::Histories};
+use crate::path_params::Path;
+use crate::peers::{self, Question};
+use crate::render::{self, stats::Histories};
 use crate::state::Api;
 use crate::time::now_ms;
 
@@ -72,7 +72,7 @@ fn own(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
 pub(crate) fn own_connections(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
     let histories = Histories::of(query);
     let views = own(api, user).into_iter();
-    let shown = views.map(|view| show::json(&show::connection(api, &view, histories)));
+    let shown = views.map(|view| render::json(&render::connection(api, &view, histories)));
     shown.collect()
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn own_channels(api: &Api, user: Option<&str>, query: &ListQuery) -> 
     let histories = Histories::of(query);
     let views = own(api, user);
     let channels = views.iter().flat_map(ConnectionView::channels);
-    let shown = channels.map(|view| show::json(&show::channel(api, &view, histories)));
+    let shown = channels.map(|view| render::json(&render::channel(api, &view, histories)));
     shown.collect()
 }
 
@@ -116,7 +116,7 @@ struct Seen {
 /// Users see what is their own, monitoring users all.
 async fn seen(api: &Api, caller: &Caller, what: Question, query: &ListQuery) -> Seen {
     let user = caller.sees_only();
-    let elsewhere = neighbours::ask_all(api, what, user, query).await;
+    let elsewhere = peers::ask_all(api, what, user, query).await;
     let (mut here, now_ms) = (own(api, user), now_ms());
     here.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
     Seen { here, elsewhere }
@@ -159,7 +159,7 @@ fn answer_connections(api: &Api, query: &ListQuery, seen: Seen) -> Result<Respon
     let here = here.map(|view| Row::Here(view.name(), view));
     let elsewhere = seen.elsewhere.into_iter().map(Row::Elsewhere);
     let histories = Histories::of(query);
-    let show = |view: &ConnectionView| show::json(&show::connection(api, view, histories));
+    let show = |view: &ConnectionView| render::json(&render::connection(api, view, histories));
     query.answer(here.chain(elsewhere).collect(), Row::name, |row| {
         row.show(show)
     })
@@ -176,7 +176,7 @@ async fn find_connection(
     let row = match views.find(|view| view.name() == name) {
         Some(view) => Row::Here(name.to_owned(), view),
         None => {
-            let all = neighbours::ask_all(api, Question::Connections, None, query).await;
+            let all = peers::ask_all(api, Question::Connections, None, query).await;
             let found = all.into_iter().find(|shown| shown["name"] == name);
             Row::Elsewhere(found.ok_or(ApiError::ObjectNotFound)?)
         }
@@ -202,7 +202,7 @@ async fn connection(
 ) -> Result<Response> {
     let found = find_connection(&api, &caller, &name, &query).await?;
     let histories = Histories::of(&query);
-    let shown = found.show(|view| show::json(&show::connection(&api, view, histories)));
+    let shown = found.show(|view| render::json(&render::connection(&api, view, histories)));
     Ok(query.answer_one(shown))
 }
 
@@ -237,7 +237,7 @@ async fn close_elsewhere(api: &Api, shown: &Value, reason: &str) {
         name: text("name").to_owned(),
         reason: reason.to_owned(),
     };
-    neighbours::ask(api, text("node"), close, &ListQuery::default()).await;
+    peers::ask(api, text("node"), close, &ListQuery::default()).await;
 }
 
 /// A header's text: some clients write UTF-8, others an octet for each character.
@@ -274,8 +274,8 @@ async fn connections_of_user(
         return Err(ApiError::NotAuthorised(NOT_YOURS));
     }
     let here = own(&api, Some(&user)).into_iter();
-    let here = here.map(|view| show::json(&show::user_connection(&view, api.node())));
-    let elsewhere = neighbours::ask_all(&api, Question::Connections, Some(&user), &query).await;
+    let here = here.map(|view| render::json(&render::user_connection(&view, api.node())));
+    let elsewhere = peers::ask_all(&api, Question::Connections, Some(&user), &query).await;
     let elsewhere = elsewhere.iter().map(|shown| {
         json!({
             "name": shown["name"],
@@ -298,7 +298,7 @@ async fn close_connections_of_user(
     }
     let reason = reason(&headers);
     let all = ListQuery::default();
-    let elsewhere = neighbours::ask_all(&api, Question::Connections, Some(&user), &all).await;
+    let elsewhere = peers::ask_all(&api, Question::Connections, Some(&user), &all).await;
     for shown in &elsewhere {
         close_elsewhere(&api, shown, &reason).await;
     }
@@ -333,7 +333,7 @@ async fn channels_of_connection(
         Row::Here(_, view) => here.push(view),
         Row::Elsewhere(connection) => {
             let node = connection["node"].as_str().unwrap_or_default();
-            elsewhere = neighbours::ask(&api, node, Question::Channels, &query).await;
+            elsewhere = peers::ask(&api, node, Question::Channels, &query).await;
             elsewhere.retain(|shown| shown["connection_details"]["name"] == name);
         }
     }
@@ -345,7 +345,7 @@ fn answer_channels(api: &Api, query: &ListQuery, seen: Seen) -> Result<Response>
     let here = here.map(|view| Row::Here(view.name(), view));
     let elsewhere = seen.elsewhere.into_iter().map(Row::Elsewhere);
     let histories = Histories::of(query);
-    let show = |view: &ChannelView| show::json(&show::channel(api, view, histories));
+    let show = |view: &ChannelView| render::json(&render::channel(api, view, histories));
     query.answer(here.chain(elsewhere).collect(), Row::name, |row| {
         row.show(show)
     })
@@ -361,12 +361,12 @@ async fn channel(
     let mut found = own_channel(&api, user, &name, &query);
     if found.is_empty() {
         let question = Question::Channel(name.clone());
-        found = neighbours::ask_all(&api, question, user, &query).await;
+        found = peers::ask_all(&api, question, user, &query).await;
     }
     let mut shown = found.pop().ok_or(ApiError::ObjectNotFound)?;
     let mut consumers = consumers::all(&api, Which::default()).await?;
     consumers.retain(|consumer| consumer.channel_details.name == name);
-    shown["consumer_details"] = show::json(&consumers);
+    shown["consumer_details"] = render::json(&consumers);
     Ok(query.answer_one(shown))
 }
 
@@ -381,11 +381,11 @@ pub(crate) fn own_channel(
     let mut here = here.iter().flat_map(ConnectionView::channels);
     let found = here.find(|view| view.name() == name);
     let shown = found.map(|view| {
-        let mut shown = show::channel(api, &view, Histories::of(query));
+        let mut shown = render::channel(api, &view, Histories::of(query));
         shown.consumer_details = Some(Vec::new());
         shown.deliveries = Some(Vec::new());
         shown.publishes = Some(Vec::new());
-        show::json(&shown)
+        render::json(&shown)
     });
     shown.into_iter().collect()
 }

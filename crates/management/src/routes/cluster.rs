@@ -14,7 +14,7 @@ use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, put};
-use crate::segments::Path;
+use crate::path_params::Path;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {

@@ -15,13 +15,13 @@ use serde_json::Value;
 
 use super::{GET, Paths, resource};
 use crate::access::Caller;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::neighbours::{self, Question};
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::peers::{self, Question};
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -75,8 +75,8 @@ impl Part {
         let standing = sight.standing.as_ref();
         Self {
             id: sight.id,
-            consumer: show::consumer(sight, node),
-            activity: standing.map(|standing| show::activity(standing.state)),
+            consumer: render::consumer(sight, node),
+            activity: standing.map(|standing| render::activity(standing.state)),
         }
     }
 }
@@ -84,7 +84,7 @@ impl Part {
 /// What this node has to tell of the consumers of these queues.
 pub(crate) fn own_parts(api: &Api, which: &Which) -> Vec<Value> {
     let parts = parts(api, which);
-    parts.iter().map(show::json).collect()
+    parts.iter().map(render::json).collect()
 }
 
 fn parts(api: &Api, which: &Which) -> Vec<Part> {
@@ -103,7 +103,7 @@ pub(super) async fn all(api: &Api, which: Which) -> Result<Vec<Consumer>> {
 /// The same with their numbers.
 pub(super) async fn numbered(api: &Api, which: Which) -> Result<Vec<(u64, Consumer)>> {
     let question = Question::Consumers(which.clone());
-    let elsewhere = neighbours::ask_all(api, question, None, &ListQuery::default()).await;
+    let elsewhere = peers::ask_all(api, question, None, &ListQuery::default()).await;
     let (api, mut told) = (api.clone(), Vec::new());
     let own = apart(move || Ok(parts(&api, &which))).await?;
     told.extend(own);
@@ -134,7 +134,7 @@ async fn consumers(caller: Caller, query: ListQuery, State(api): State<Api>) -> 
     apart(move || {
         let metadata = api.broker().metadata();
         rows.retain(|row| caller.sees(&metadata, &VhostName::new(row.queue.vhost.clone())));
-        Ok(query.answer_whole(rows, show::json))
+        Ok(query.answer_whole(rows, render::json))
     })
     .await
 }
@@ -152,5 +152,5 @@ async fn consumers_of_vhost(
         queue: None,
     };
     let rows = all(&api, which).await?;
-    apart(move || Ok(query.answer_whole(rows, show::json))).await
+    apart(move || Ok(query.answer_whole(rows, render::json))).await
 }

@@ -16,14 +16,14 @@ use management_api::ImportItem;
 
 use super::{GET_POST, Paths, resource};
 use crate::access::Administrator;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::body::decoded;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
+use crate::path_params::Path;
 use crate::paths::encoded_segment;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
-use crate::segments::Path;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {

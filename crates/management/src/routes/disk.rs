@@ -8,11 +8,11 @@ use management_api::{Disk, QueueDisk};
 use super::queues::find;
 use super::{GET, Paths, resource};
 use crate::access::{Caller, Monitor};
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::error::{ApiError, Result};
 use crate::methods::get;
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -23,7 +23,7 @@ pub(super) fn paths() -> Paths {
 
 async fn whole(_: Monitor, State(api): State<Api>) -> Result<Json<Disk>> {
     // Walks over all live messages.
-    let disk = apart(move || Ok(show::disk(&api.broker().disk_report()))).await?;
+    let disk = apart(move || Ok(render::disk(&api.broker().disk_report()))).await?;
     Ok(Json(disk))
 }
 
@@ -36,7 +36,7 @@ async fn of_queue(
     let disk = apart(move || {
         let report = api.broker().disk_report_of(record.id);
         let report = report.ok_or(ApiError::ObjectNotFound)?;
-        Ok(show::queue_disk(&report))
+        Ok(render::queue_disk(&report))
     })
     .await?;
     Ok(Json(disk))

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use super::bindings::{from_exchange, to_destination};
 use super::{GET, GET_PUT_DELETE, Paths, put_answer, resource};
 use crate::access::Caller;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::body::Body;
 use crate::delayed_counts::DelayedCounts;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
+use crate::path_params::Path;
 use crate::paths::exchange_name;
-use crate::segments::Path;
-use crate::show::{self, stats::Histories};
+use crate::render::{self, stats::Histories};
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -83,7 +83,7 @@ async fn answer(api: Api, query: ListQuery, rows: Vec<Arc<ExchangeRecord>>) -> R
         query.answer(
             rows,
             |record| record.name.as_str(),
-            |record| show::json(&show::exchange(&api, record, &delayed, histories)),
+            |record| render::json(&render::exchange(&api, record, &delayed, histories)),
         )
     })
     .await
@@ -103,10 +103,10 @@ async fn one(
         found.ok_or(ApiError::ObjectNotFound)?.record().clone()
     };
     let delayed = DelayedCounts::gather(&api, std::slice::from_ref(&record)).await;
-    let mut shown = show::exchange(&api, &record, &delayed, Histories::of(&query));
+    let mut shown = render::exchange(&api, &record, &delayed, Histories::of(&query));
     shown.incoming = Some(Vec::new());
     shown.outgoing = Some(Vec::new());
-    Ok(query.answer_one(show::json(&shown)))
+    Ok(query.answer_one(render::json(&shown)))
 }
 
 async fn put(
@@ -185,7 +185,7 @@ async fn outgoing(
     let metadata = api.broker().metadata();
     caller.enter(&metadata, &vhost)?;
     let rows = from_exchange(metadata.vhost(&vhost)?, exchange_name(&exchange));
-    Ok(query.answer_whole(rows, show::json))
+    Ok(query.answer_whole(rows, render::json))
 }
 
 async fn incoming(
@@ -199,5 +199,5 @@ async fn incoming(
     caller.enter(&metadata, &vhost)?;
     let destination = Destination::Exchange(ExchangeName::new(exchange_name(&exchange)));
     let rows = to_destination(metadata.vhost(&vhost)?, &destination);
-    Ok(query.answer_whole(rows, show::json))
+    Ok(query.answer_whole(rows, render::json))
 }

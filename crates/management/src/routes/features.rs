@@ -12,8 +12,8 @@ use crate::access::{Administrator, Caller};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, put};
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -115,7 +115,7 @@ fn flag((name, desc, is_required): (&str, &str, bool)) -> FeatureFlag {
 }
 
 async fn flags(_: Caller, query: ListQuery) -> Response {
-    query.answer_whole(FLAGS.map(flag).to_vec(), show::json)
+    query.answer_whole(FLAGS.map(flag).to_vec(), render::json)
 }
 
 async fn enable(_: Administrator, Path(name): Path<String>) -> Result<StatusCode> {
@@ -177,7 +177,7 @@ fn deprecated_feature((name, phase, desc): (&str, &str, &str)) -> DeprecatedFeat
 }
 
 async fn deprecated(_: Caller, query: ListQuery) -> Response {
-    query.answer_whole(DEPRECATED.map(deprecated_feature).to_vec(), show::json)
+    query.answer_whole(DEPRECATED.map(deprecated_feature).to_vec(), render::json)
 }
 
 async fn deprecated_in_use(
@@ -193,5 +193,5 @@ async fn deprecated_in_use(
     let used = DEPRECATED
         .into_iter()
         .filter(|(name, _, _)| has_transient && *name == "transient_nonexcl_queues");
-    query.answer_whole(used.map(deprecated_feature).collect(), show::json)
+    query.answer_whole(used.map(deprecated_feature).collect(), render::json)
 }

@@ -16,7 +16,7 @@ use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::methods::get;
 use crate::name_filter::NameFilter;
-use crate::segments::Path;
+use crate::path_params::Path;
 use crate::state::Api;
 use crate::time::{iso8601, now_ms};
 

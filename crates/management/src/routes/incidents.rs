@@ -12,8 +12,8 @@ use crate::access::{Caller, Monitor};
 use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -63,7 +63,7 @@ fn answer(api: &Api, query: &ListQuery, is_wanted: impl Fn(&Incident) -> bool) -
     query.answer(
         incidents,
         |incident| incident.queue.as_str(),
-        |incident| show::json(&show::incident(incident)),
+        |incident| render::json(&render::incident(incident)),
     )
 }
 

@@ -14,8 +14,8 @@ use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, put};
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -38,7 +38,7 @@ fn vhost_limits(vhost: &metadata::Vhost) -> Option<Limits> {
     (!vhost.limits().is_empty()).then(|| Limits {
         vhost: Some(vhost.name().to_string()),
         user: None,
-        value: show::limits(vhost.limits()),
+        value: render::limits(vhost.limits()),
     })
 }
 
@@ -47,7 +47,7 @@ async fn of_vhosts(caller: Caller, query: ListQuery, State(api): State<Api>) -> 
     let seen = metadata
         .vhosts()
         .filter(|vhost| caller.sees(&metadata, vhost.name()));
-    query.answer_whole(seen.filter_map(vhost_limits).collect(), show::json)
+    query.answer_whole(seen.filter_map(vhost_limits).collect(), render::json)
 }
 
 async fn of_vhost(
@@ -60,7 +60,7 @@ async fn of_vhost(
     let metadata = api.broker().metadata();
     caller.look_into(&metadata, &vhost)?;
     let limits = vhost_limits(metadata.vhost(&vhost)?);
-    Ok(query.answer_whole(limits.into_iter().collect(), show::json))
+    Ok(query.answer_whole(limits.into_iter().collect(), render::json))
 }
 
 async fn set_of_vhost(
@@ -104,7 +104,7 @@ fn user_limits(user: &UserName, limits: Option<&metadata::Limits>) -> Option<Lim
         .map(|limits| Limits {
             vhost: None,
             user: Some(user.to_string()),
-            value: show::limits(limits),
+            value: render::limits(limits),
         })
 }
 
@@ -112,7 +112,7 @@ async fn of_users(_: Administrator, query: ListQuery, State(api): State<Api>) ->
     let metadata = api.broker().metadata();
     let users = metadata.users();
     let rows = users.filter_map(|(name, _)| user_limits(name, metadata.user_limits(name)));
-    query.answer_whole(rows.collect(), show::json)
+    query.answer_whole(rows.collect(), render::json)
 }
 
 async fn of_user(
@@ -125,7 +125,7 @@ async fn of_user(
     let metadata = api.broker().metadata();
     metadata.user(&user).ok_or(ApiError::ObjectNotFound)?;
     let limits = user_limits(&user, metadata.user_limits(&user));
-    Ok(query.answer_whole(limits.into_iter().collect(), show::json))
+    Ok(query.answer_whole(limits.into_iter().collect(), render::json))
 }
 
 async fn set_of_user(

@@ -16,9 +16,9 @@ use crate::access::{Administrator, Monitor, check_login};
 use crate::connections::Peer;
 use crate::error::{ApiError, Result};
 use crate::methods::{delete as on_delete, get, post};
+use crate::path_params::Path;
+use crate::render;
 use crate::request_body::{LOGIN_BYTES_MAX, RequestBody};
-use crate::segments::Path;
-use crate::show;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -143,7 +143,7 @@ async fn login(
     Ok(Json(json!({
         "user": {
             "name": caller.user.as_str(),
-            "tags": show::strings(&caller.tags),
+            "tags": render::strings(&caller.tags),
             "is_internal_user": true,
         },
         "token": {"type": "basic", "value": token},

@@ -1,10 +1,10 @@
 //! Publishing and getting single messages, for people who look what is going on.
 
-pub(crate) mod errand;
+mod filter;
+pub(crate) mod forward;
+mod move_messages;
 mod peek;
 mod properties;
-mod relocate;
-mod selection;
 
 use axum::Json;
 use axum::extract::State;
@@ -23,14 +23,14 @@ use crate::error::{ApiError, Result};
 use crate::internal_client::{InternalClient, refused_get};
 use crate::memory_budget::Reservation;
 use crate::methods::{get, post};
+use crate::path_params::Path;
 use crate::paths::exchange_name;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody, USUAL_BYTES_MAX};
-use crate::segments::Path;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     peek::paths()
-        .merge(relocate::paths())
+        .merge(move_messages::paths())
         .route(
             "/exchanges/{vhost}/{exchange}/publish",
             resource(POST, post(publish)),
@@ -306,7 +306,7 @@ fn content(view: &MessageView<'_>, truncate: usize, as_base64: bool) -> MessageC
     MessageContent {
         payload_bytes: view.body.len(),
         exchange: view.exchange.to_owned(),
-        routing_key: crate::show::text(&view.routing_key.bytes()),
+        routing_key: crate::render::text(&view.routing_key.bytes()),
         properties: properties::shown(view.properties),
         payload,
         payload_encoding: payload_encoding.to_owned(),

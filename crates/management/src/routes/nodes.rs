@@ -19,16 +19,16 @@ use super::overview::{
 };
 use super::{GET, POST, PUT, Paths, resource};
 use crate::access::{Administrator, Monitor};
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, post, put};
-use crate::neighbours::{self, Question};
+use crate::path_params::Path;
+use crate::peers::{self, Question};
 use crate::process::Process;
+use crate::render::{self, stats, stats::Histories};
 use crate::request_body::{RequestBody, USUAL_BYTES_MAX};
-use crate::segments::Path;
-use crate::show::{self, stats, stats::Histories};
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -48,7 +48,7 @@ pub(super) fn paths() -> Paths {
 }
 
 async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response {
-    let mut nodes = neighbours::ask_all(&api, Question::Node, None, &query).await;
+    let mut nodes = peers::ask_all(&api, Question::Node, None, &query).await;
     nodes.push(shown(&api, &query));
     let is_there = |name: &str| nodes.iter().any(|node| node["name"] == name);
     let silent = api.broker().cluster_nodes().into_iter();
@@ -63,7 +63,7 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
 
 /// This node.
 pub(crate) fn shown(api: &Api, query: &ListQuery) -> Value {
-    let mut shown = show::json(&node(api, Histories::of(query)));
+    let mut shown = render::json(&node(api, Histories::of(query)));
     let options = api.options();
     if let Ok(dir) = std::fs::metadata(&options.data_dir) {
         shown["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
@@ -128,14 +128,14 @@ async fn one(
         let mut shown = shown(&api, &query);
         if query.is_true("memory") {
             let memory = apart(move || Ok(breakdown(&api))).await?;
-            shown["memory"] = show::json(&memory);
+            shown["memory"] = render::json(&memory);
         }
         return Ok(query.answer_one(shown));
     }
     let mut nodes = api.broker().cluster_nodes().into_iter();
     let node = nodes.find(|node| node.name == name);
     let node = node.ok_or(ApiError::ObjectNotFound)?;
-    let mut said = neighbours::ask(&api, &name, Question::Node, &query).await;
+    let mut said = peers::ask(&api, &name, Question::Node, &query).await;
     let shown = said.pop().unwrap_or_else(|| without_a_word(&node));
     Ok(query.answer_one(shown))
 }

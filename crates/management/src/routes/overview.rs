@@ -18,15 +18,15 @@ use serde_json::{Map, Value, json};
 
 use super::{GET, GET_PUT, Paths, resource};
 use crate::access::{Administrator, Caller};
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::body::Body;
 use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::neighbours::{self, Question};
 use crate::options::ListenerInfo;
-use crate::show;
-use crate::show::stats::{self, Histories};
+use crate::peers::{self, Question};
+use crate::render;
+use crate::render::stats::{self, Histories};
 use crate::state::{Api, CLUSTER_NAME};
 use crate::statistics::{MESSAGES, READY, UNACKED};
 
@@ -44,13 +44,13 @@ pub(super) fn paths() -> Paths {
 
 async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
     let clients = Question::ClientTotals;
-    let elsewhere = neighbours::ask_all(&api, clients, caller.sees_only(), &query).await;
+    let elsewhere = peers::ask_all(&api, clients, caller.sees_only(), &query).await;
     apart(move || {
         let mut overview = shown(&caller, &api, Histories::of(&query));
         for clients in &elsewhere {
             add_clients(&mut overview.object_totals, clients);
         }
-        Ok(query.answer_one(show::json(&overview)))
+        Ok(query.answer_one(render::json(&overview)))
     })
     .await
 }
@@ -110,7 +110,7 @@ fn cluster_tags(api: &Api) -> Value {
         .global_parameters()
         .find(|(name, _)| *name == "cluster_tags");
     match stored {
-        Some((_, tags @ Term::Map(_))) => show::term(tags),
+        Some((_, tags @ Term::Map(_))) => render::term(tags),
         _ => json!({}),
     }
 }
@@ -307,7 +307,7 @@ async fn extensions(_: Caller) -> Json<Vec<BTreeMap<String, String>>> {
 async fn whoami(caller: Caller) -> Json<WhoAmI> {
     Json(WhoAmI {
         name: caller.user.to_string(),
-        tags: show::strings(&caller.tags),
+        tags: render::strings(&caller.tags),
         is_internal_user: true,
     })
 }

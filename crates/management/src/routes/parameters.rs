@@ -20,8 +20,8 @@ use crate::body::LargeBody;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 const VHOST_LIMITS: &str = "vhost-limits";
@@ -66,11 +66,11 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         parameter(
             VHOST_LIMITS,
             VHOST_LIMITS_NAME,
-            json!(show::limits(vhost.limits())),
+            json!(render::limits(vhost.limits())),
         )
     });
     let policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {
-        let shown = show::policy(vhost.name(), policy);
+        let shown = render::policy(vhost.name(), policy);
         let value = json!({
             "pattern": shown.pattern,
             "definition": shown.definition,
@@ -80,7 +80,7 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         parameter(OPERATOR_POLICY, &policy.name, value)
     });
     let own = vhost.parameters();
-    own.map(|own| parameter(&own.component, &own.name, show::term(&own.value)))
+    own.map(|own| parameter(&own.component, &own.name, render::term(&own.value)))
         .chain(limits)
         .chain(policies)
         .collect()
@@ -117,7 +117,7 @@ fn answer_seen(
         .filter(|vhost| caller.sees(&metadata, vhost.name()));
     query.answer_whole(
         seen.flat_map(of_vhost).filter(is_wanted).collect(),
-        show::json,
+        render::json,
     )
 }
 
@@ -132,7 +132,7 @@ async fn list_of_vhost(
     caller.enter(&metadata, &vhost)?;
     let all = of_vhost(metadata.vhost(&vhost)?).into_iter();
     let rows = all.filter(|parameter| parameter.component == component);
-    Ok(query.answer_whole(rows.collect(), show::json))
+    Ok(query.answer_whole(rows.collect(), render::json))
 }
 
 async fn one(
@@ -146,7 +146,7 @@ async fn one(
     caller.enter(&metadata, &vhost)?;
     let mut all = of_vhost(metadata.vhost(&vhost)?).into_iter();
     let found = all.find(|parameter| parameter.component == component && parameter.name == name);
-    Ok(query.answer_one(show::json(&found.ok_or(ApiError::ObjectNotFound)?)))
+    Ok(query.answer_one(render::json(&found.ok_or(ApiError::ObjectNotFound)?)))
 }
 
 async fn put(
@@ -261,7 +261,7 @@ async fn delete(
 fn global(name: &str, value: &Term) -> GlobalParameter {
     GlobalParameter {
         name: name.to_owned(),
-        value: show::term(value),
+        value: render::term(value),
     }
 }
 
@@ -270,7 +270,7 @@ async fn global_list(_: Policymaker, query: ListQuery, State(api): State<Api>) -
     let rows = metadata
         .global_parameters()
         .map(|(name, value)| global(name, value));
-    query.answer_whole(rows.collect(), show::json)
+    query.answer_whole(rows.collect(), render::json)
 }
 
 async fn global_one(
@@ -284,7 +284,7 @@ async fn global_one(
         .global_parameters()
         .find(|(other, _)| *other == name);
     let (name, value) = found.ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(show::json(&global(name, value))))
+    Ok(query.answer_one(render::json(&global(name, value))))
 }
 
 async fn global_put(

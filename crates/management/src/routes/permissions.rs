@@ -13,8 +13,8 @@ use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -47,8 +47,8 @@ async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Res
     let metadata = api.broker().metadata();
     let rows = metadata
         .permissions()
-        .map(|(u, v, record)| show::permission(u, v, record));
-    query.answer_whole(rows.collect(), show::json)
+        .map(|(u, v, record)| render::permission(u, v, record));
+    query.answer_whole(rows.collect(), render::json)
 }
 
 async fn one(
@@ -62,7 +62,7 @@ async fn one(
     let record = metadata
         .permission(&user, &vhost)
         .ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(show::json(&show::permission(&user, &vhost, record))))
+    Ok(query.answer_one(render::json(&render::permission(&user, &vhost, record))))
 }
 
 async fn put(
@@ -114,8 +114,8 @@ async fn delete(
 async fn list_topics(_: Administrator, query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata();
     let rows = metadata.topic_permissions();
-    let rows = rows.map(|(u, v, x, record)| show::topic_permission(u, v, x, record));
-    query.answer_whole(rows.collect(), show::json)
+    let rows = rows.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
+    query.answer_whole(rows.collect(), render::json)
 }
 
 async fn topics(
@@ -150,12 +150,12 @@ fn topic_list(
     let rows: Vec<_> = metadata
         .topic_permissions()
         .filter(|(u, v, x, _)| u.as_str() == user && v.as_str() == vhost && is_wanted(x))
-        .map(|(u, v, x, record)| show::topic_permission(u, v, x, record))
+        .map(|(u, v, x, record)| render::topic_permission(u, v, x, record))
         .collect();
     if rows.is_empty() {
         return Err(ApiError::ObjectNotFound);
     }
-    Ok(query.answer_whole(rows, show::json))
+    Ok(query.answer_whole(rows, render::json))
 }
 
 async fn put_topic(

@@ -13,8 +13,8 @@ use crate::body::{Body, LargeBody};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -54,7 +54,7 @@ fn shown_list(api: &Api, caller: &Caller, query: &ListQuery, scope: PolicyScope)
         .filter(|vhost| caller.sees(&metadata, vhost.name()));
     query.answer_whole(
         seen.flat_map(|vhost| of_vhost(vhost, scope)).collect(),
-        show::json,
+        render::json,
     )
 }
 
@@ -62,7 +62,7 @@ fn of_vhost(vhost: &Vhost, scope: PolicyScope) -> Vec<management_api::Policy> {
     vhost
         .policies(scope)
         .iter()
-        .map(|policy| show::policy(vhost.name(), policy))
+        .map(|policy| render::policy(vhost.name(), policy))
         .collect()
 }
 
@@ -94,7 +94,7 @@ fn shown_list_of_vhost(
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     caller.enter(&metadata, &vhost)?;
-    Ok(query.answer_whole(of_vhost(metadata.vhost(&vhost)?, scope), show::json))
+    Ok(query.answer_whole(of_vhost(metadata.vhost(&vhost)?, scope), render::json))
 }
 
 async fn one(
@@ -128,7 +128,7 @@ fn shown(
     caller.enter(&metadata, &vhost)?;
     let found = metadata.vhost(&vhost)?.policies(scope).find(policy);
     let policy = found.ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(show::json(&show::policy(&vhost, policy))))
+    Ok(query.answer_one(render::json(&render::policy(&vhost, policy))))
 }
 
 async fn put(

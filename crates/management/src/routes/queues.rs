@@ -16,14 +16,14 @@ use super::bindings::to_destination;
 use super::consumers;
 use super::{DELETE, GET, GET_PUT_DELETE, POST, Paths, put_answer, resource};
 use crate::access::Caller;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{delete as on_delete, get, post};
-use crate::segments::Path;
-use crate::show::stats::{self, Histories};
-use crate::show::{self, QueueDetail};
+use crate::path_params::Path;
+use crate::render::stats::{self, Histories};
+use crate::render::{self, QueueDetail};
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -134,7 +134,7 @@ fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
         "auto_delete" => json!(record.auto_delete),
         "exclusive" => json!(record.exclusive_owner.is_some()),
         "policy" => json!(record.policy.as_deref()),
-        "state" => json!(show::queue_state(api, record)),
+        "state" => json!(render::queue_state(api, record)),
         rate => {
             let counter = rate.strip_prefix("message_stats.")?;
             let counter = counter.strip_suffix("_details.rate")?;
@@ -147,7 +147,7 @@ fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
 fn shown(api: &Api, record: &Arc<QueueRecord>, detail: QueueDetail, histories: Histories) -> Value {
     let view = api.broker().queue_view(record);
     let metadata = api.broker().metadata();
-    show::json(&show::queue(
+    render::json(&render::queue(
         api,
         &metadata,
         record,
@@ -188,7 +188,7 @@ async fn one(
     let mut shown = shown(&api, &record, detail, histories);
     if detail == QueueDetail::Single {
         let consumers = consumers::all(&api, consumers::Which::of_queue(&record)).await?;
-        shown["consumer_details"] = show::json(&consumers);
+        shown["consumer_details"] = render::json(&consumers);
     }
     Ok(query.answer_one(shown))
 }
@@ -267,7 +267,7 @@ async fn bindings(
     let destination = Destination::Queue(QueueName::new(queue));
     Ok(query.answer_whole(
         to_destination(metadata.vhost(&vhost)?, &destination),
-        show::json,
+        render::json,
     ))
 }
 

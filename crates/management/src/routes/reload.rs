@@ -8,11 +8,11 @@ use serde::Deserialize;
 
 use super::{GET_POST, POST, Paths, resource};
 use crate::access::{Administrator, Monitor};
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::error::{ApiError, Result};
 use crate::methods::{get, post};
+use crate::render;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
-use crate::show;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -56,7 +56,7 @@ async fn plan(_: Administrator, State(api): State<Api>, body: RequestBody) -> Re
         // Not behind the lock: a plan works on a copy of everything.
         let metadata = api.broker().metadata().clone();
         let plan = metadata.plan_file_policies(&files.policies, &files.defaults)?;
-        Ok(Json(show::json(&plan)).into_response())
+        Ok(Json(render::json(&plan)).into_response())
     })
     .await
 }

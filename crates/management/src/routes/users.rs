@@ -15,8 +15,8 @@ use crate::body::{Body, LargeBody, decoded};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, post};
-use crate::segments::Path;
-use crate::show;
+use crate::path_params::Path;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -43,8 +43,8 @@ async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Res
     let metadata = api.broker().metadata();
     let rows = metadata
         .users()
-        .map(|(name, user)| show::user(name, user, metadata.user_limits(name)));
-    query.answer(rows.collect(), |user| &user.name, show::json)
+        .map(|(name, user)| render::user(name, user, metadata.user_limits(name)));
+    query.answer(rows.collect(), |user| &user.name, render::json)
 }
 
 async fn without_permissions(
@@ -57,8 +57,8 @@ async fn without_permissions(
     let rows = metadata
         .users()
         .filter(|(name, _)| has_none(name))
-        .map(|(name, user)| show::user(name, user, metadata.user_limits(name)));
-    query.answer(rows.collect(), |user| &user.name, show::json)
+        .map(|(name, user)| render::user(name, user, metadata.user_limits(name)));
+    query.answer(rows.collect(), |user| &user.name, render::json)
 }
 
 async fn one(
@@ -70,7 +70,7 @@ async fn one(
     let name = UserName::new(user);
     let metadata = api.broker().metadata();
     let user = metadata.user(&name).ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(show::json(&show::user(
+    Ok(query.answer_one(render::json(&render::user(
         &name,
         user,
         metadata.user_limits(&name),
@@ -197,8 +197,8 @@ async fn permissions(
     let metadata = api.broker().metadata();
     metadata.user(&name).ok_or(ApiError::ObjectNotFound)?;
     let of_user = metadata.permissions().filter(|(user, _, _)| **user == name);
-    let rows = of_user.map(|(user, vhost, record)| show::permission(user, vhost, record));
-    Ok(query.answer_whole(rows.collect(), show::json))
+    let rows = of_user.map(|(user, vhost, record)| render::permission(user, vhost, record));
+    Ok(query.answer_whole(rows.collect(), render::json))
 }
 
 async fn topic_permissions(
@@ -213,8 +213,8 @@ async fn topic_permissions(
     let of_user = metadata
         .topic_permissions()
         .filter(|(user, _, _, _)| **user == name);
-    let rows = of_user.map(|(u, v, x, record)| show::topic_permission(u, v, x, record));
-    Ok(query.answer_whole(rows.collect(), show::json))
+    let rows = of_user.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
+    Ok(query.answer_whole(rows.collect(), render::json))
 }
 
 /// Queues are not kept with who declared them.

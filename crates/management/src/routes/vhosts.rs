@@ -13,13 +13,13 @@ use super::{
     GET, GET_POST_DELETE, GET_PUT_DELETE, POST, Paths, delete_answer, put_answer, resource,
 };
 use crate::access::{Administrator, Caller};
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, post};
-use crate::segments::Path;
-use crate::show::{self, VhostOctets, stats::Histories};
+use crate::path_params::Path;
+use crate::render::{self, VhostOctets, stats::Histories};
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
@@ -57,7 +57,7 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
     };
     apart(move || {
         let (traffic, _) = api.broker().traffic();
-        let octets = show::octets_by_vhost(&api);
+        let octets = render::octets_by_vhost(&api);
         let histories = Histories::of(&query);
         query.answer(
             names,
@@ -83,7 +83,7 @@ async fn one(
     let name = VhostName::new(vhost);
     let (traffic, _) = api.broker().traffic();
     let traffic = traffic.get(&name).copied().unwrap_or_default();
-    let octets = show::octets_by_vhost(&api);
+    let octets = render::octets_by_vhost(&api);
     let octets = octets.get(&name).copied().unwrap_or_default();
     let shown = shown(&api, &name, (&traffic, &octets), Histories::of(&query));
     Ok(query.answer_one(shown.ok_or(ApiError::ObjectNotFound)?))
@@ -97,7 +97,7 @@ fn shown(
 ) -> Option<Value> {
     let metadata = api.broker().metadata();
     let vhost = metadata.vhost(name).ok()?;
-    Some(show::json(&show::vhost(
+    Some(render::json(&render::vhost(
         api, &metadata, vhost, traffic, octets, histories,
     )))
 }
@@ -189,8 +189,8 @@ async fn permissions(
         .vhost(&vhost)
         .map_err(|_| ApiError::ObjectNotFound)?;
     let of_vhost = metadata.permissions().filter(|(_, of, _)| **of == vhost);
-    let rows = of_vhost.map(|(user, vhost, record)| show::permission(user, vhost, record));
-    Ok(query.answer_whole(rows.collect(), show::json))
+    let rows = of_vhost.map(|(user, vhost, record)| render::permission(user, vhost, record));
+    Ok(query.answer_whole(rows.collect(), render::json))
 }
 
 async fn topic_permissions(
@@ -207,8 +207,8 @@ async fn topic_permissions(
     let of_vhost = metadata
         .topic_permissions()
         .filter(|(_, of, _, _)| **of == vhost);
-    let rows = of_vhost.map(|(u, v, x, record)| show::topic_permission(u, v, x, record));
-    Ok(query.answer_whole(rows.collect(), show::json))
+    let rows = of_vhost.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
+    Ok(query.answer_whole(rows.collect(), render::json))
 }
 
 async fn protection(

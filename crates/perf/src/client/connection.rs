@@ -16,7 +16,7 @@ use amqp::{
 
 use super::ClientFault;
 use super::handshake::{ServerIdentity, Tuned};
-use super::link::Link;
+use super::socket::Link;
 use crate::clock::{NS_PER_SECOND, now_ns};
 
 /// The most bytes that go out in one write, and about the most that wait to go out.

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::ClientFault;
 use super::connection::Connection;
-use super::link::{Link, TlsTrust};
+use super::socket::{Link, TlsTrust};
 use crate::uri::Endpoint;
 
 /// The largest frame we ask for. RabbitMQ's default; larger ones bring nothing.

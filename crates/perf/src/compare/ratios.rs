@@ -4,8 +4,8 @@
 use serde::Serialize;
 
 use super::TargetResult;
-use crate::figures::Percentiles;
 use crate::report::{RunReport, round};
+use crate::stats::Percentiles;
 
 /// A figure of a run that is worth comparing.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::RunReport;
-use crate::figures::Percentiles;
+use crate::stats::Percentiles;
 
 const MEBIBYTE: f64 = 1_048_576.0;
 

@@ -8,11 +8,11 @@ use amqp::protocol::{AMQPClass, basic, channel};
 use amqp::{BasicAck, BasicDeliver, BasicNack, Method, encode_ack, encode_method, encode_nack};
 
 use super::incoming::{Arrived, Delivery, Incoming};
-use super::service::Service;
+use super::service_time::Service;
 use super::{Turn, close_channel, obey_flow};
 use crate::body::{Filler, IDENTITY_BYTES, RunMark};
 use crate::client::ClientFault;
-use crate::orders::Order;
+use crate::control::Order;
 use crate::verify::{OrderCheck, Sighting, Witness};
 
 /// A channel that is closed so soon was closed with its acks stored. A broker that cannot store them, cut off from

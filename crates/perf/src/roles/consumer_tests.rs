@@ -6,9 +6,9 @@ use amqp::{BasicDeliver, BasicGetOk, FrameDecoder, FrameKind, OtherMethod};
 
 use super::*;
 use crate::body::{Identity, STAMP_BYTES, Stamp};
-use crate::figures::Tally;
-use crate::orders::Orders;
+use crate::control::Orders;
 use crate::random::Random;
+use crate::stats::Tally;
 
 /// Remembers what it was told.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use super::{Turn, close_channel, obey_flow};
 use crate::body::{Filler, Identity, RunMark, SizeDraw, Stamp};
 use crate::client::{ClientFault, WRITE_BYTES_MAX};
 use crate::confirms::ConfirmWindow;
-use crate::orders::Order;
+use crate::control::Order;
 use crate::pacing::Pacing;
 use crate::verify::Published;
 

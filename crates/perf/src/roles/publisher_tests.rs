@@ -3,9 +3,9 @@
 use amqp::{BasicReturn, FrameDecoder, FrameKind, OtherMethod};
 
 use super::*;
-use crate::figures::Tally;
-use crate::orders::Orders;
+use crate::control::Orders;
 use crate::random::Random;
+use crate::stats::Tally;
 
 /// A producer and the world around it.
 struct Bench {

@@ -53,8 +53,8 @@ const RELOAD: &str = include_str!("../../tests/program/reload.rs");
 const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
-const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/members.rs");
-const ROSTER: &str = include_str!("../../../../integration-tests/cluster/roster.rs");
+const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
+const ROSTER: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
 
 /// Keys that act only together with others, or where they are read: the test that sees each one act.
 const SEEN_BY: &[(&str, &str, &str)] = &[

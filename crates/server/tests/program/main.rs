@@ -4,8 +4,8 @@ mod migration;
 mod nesting;
 mod reload;
 mod stored_data;
+mod subcommands;
 mod support;
-mod tasks;
 mod tls;
 
 use std::net::{TcpListener, TcpStream};

@@ -7,9 +7,9 @@ use serde_yaml::{Mapping, Value};
 use super::last_value;
 use super::report::{Report, Understood};
 use super::translation::Translation;
-use crate::check::MECHANISMS;
 use crate::layer::Source;
 use crate::scalar::Cap;
+use crate::validate::MECHANISMS;
 
 pub(super) fn translate(conf: &mut Translation<'_>, report: &mut Report) {
     mechanisms(conf);

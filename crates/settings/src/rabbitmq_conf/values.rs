@@ -2,8 +2,8 @@
 
 use serde_yaml::Value;
 
-use crate::check::{CONNECTIONS_MAX, FRAME_BYTES_MAX};
 use crate::scalar::Span;
+use crate::validate::{CONNECTIONS_MAX, FRAME_BYTES_MAX};
 
 /// The converted value, or what was expected instead. A string is then checked by the key's type.
 pub(super) type Converted = Result<Value, &'static str>;

@@ -9,18 +9,18 @@ use broker_core::metadata::{QueueId, QueueRecord};
 use management_api::{MessageFilter, QueuedMessage};
 use serde_json::json;
 
-use super::errand::{Errand, Work};
-use super::selection::{LastDeath, is_open, matches, of_query};
+use super::filter::{LastDeath, is_open, matches, of_query};
+use super::forward::{Errand, Work};
 use super::{RESPONSE_COPIES, content, shown_bytes};
 use crate::access::Caller;
-use crate::apart::apart;
+use crate::blocking::apart;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::memory_budget::Reservation;
 use crate::methods::get;
+use crate::path_params::Path;
+use crate::render;
 use crate::routes::{GET, Paths, resource};
-use crate::segments::Path;
-use crate::show;
 use crate::state::Api;
 use crate::time::now_ms;
 
@@ -95,7 +95,7 @@ pub(super) async fn look(
             true => page.fill(which, offset)?,
             false => page.fill_filtered(which, &filter, offset)?,
         }
-        Ok(query.answer_whole(page.messages, show::json))
+        Ok(query.answer_whole(page.messages, render::json))
     })
     .await
 }
@@ -209,7 +209,7 @@ fn queued(message: &broker::observe::QueuedMessage, truncate: usize, node: &str)
             .map(ToString::to_string),
         channel_details: holder
             .and_then(|(channel, _, _)| channel.as_ref())
-            .map(|channel| show::channel_details(channel, node)),
+            .map(|channel| render::channel_details(channel, node)),
         unacked_since: holder.map(|(_, _, since_ms)| since_ms),
         delayed_until: match message.state {
             MessageState::Delayed { until_ms } => Some(until_ms),

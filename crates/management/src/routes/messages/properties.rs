@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::body::to_term;
 use crate::error::{ApiError, Result};
-use crate::show;
+use crate::render;
 
 /// The property block that a JSON object stands for. Names that AMQP does not have are passed
 /// over.
@@ -122,7 +122,7 @@ pub(super) fn shown(block: &[u8]) -> Value {
         }
     }
     if let Ok(Some(headers)) = properties.headers() {
-        shown.insert("headers".to_owned(), show::table(&headers));
+        shown.insert("headers".to_owned(), render::table(&headers));
     }
     if shown.is_empty() {
         json!([])

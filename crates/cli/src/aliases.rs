@@ -1,0 +1,262 @@
+//! What people type from memory, brought into the one grammar: the names that other tools have,
+//! their verbs, and words in the other order.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use clap::ValueEnum;
+
+use crate::object_kinds::Kind;
+use crate::rabbitmqctl;
+
+/// What is asked for, in one of two grammars.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Invocation {
+    /// Ours; the first word is the program's name.
+    Native(Vec<String>),
+    /// The verbs of `rabbitmqctl` and `rabbitmq-diagnostics`.
+    Classic(Vec<String>),
+    /// The command line of `rabbitmqadmin`.
+    Admin(Vec<String>),
+    /// Those of `rabbitmq-plugins`.
+    Plugins(Vec<String>),
+}
+
+/// The tools that this program answers for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tool {
+    Sluicectl,
+    /// `rabbitmqctl`, `rabbitmq-diagnostics`, `rabbitmq-queues`, `rabbitmq-upgrade`.
+    Rabbitmqctl,
+    Rabbitmqadmin,
+    RabbitmqPlugins,
+}
+
+impl Tool {
+    fn of(program: &str) -> Self {
+        let name = Path::new(program)
+            .file_stem()
+            .and_then(|name| name.to_str());
+        match name {
+            Some(
+                "rabbitmqctl" | "rabbitmq-diagnostics" | "rabbitmq-queues" | "rabbitmq-upgrade",
+            ) => Self::Rabbitmqctl,
+            Some("rabbitmqadmin") => Self::Rabbitmqadmin,
+            Some("rabbitmq-plugins") => Self::RabbitmqPlugins,
+            _ => Self::Sluicectl,
+        }
+    }
+}
+
+pub(crate) fn invocation(arguments: impl Iterator<Item = OsString>) -> Invocation {
+    let mut words: Vec<String> = arguments
+        .map(|word| word.to_string_lossy().into_owned())
+        .collect();
+    let tool = words.first().map_or(Tool::Sluicectl, |name| Tool::of(name));
+    if let Some(name) = words.first_mut() {
+        "sluicectl".clone_into(name);
+    }
+    match tool {
+        Tool::Rabbitmqctl => return Invocation::Classic(words),
+        Tool::RabbitmqPlugins => return Invocation::Plugins(words),
+        Tool::Rabbitmqadmin => return Invocation::Admin(words),
+        Tool::Sluicectl if is_classic(&words) => return Invocation::Classic(words),
+        Tool::Sluicectl => {}
+    }
+    Invocation::Native(verb_first(words))
+}
+
+/// Whether the verb is one of `rabbitmqctl`'s that is not ours.
+fn is_classic(words: &[String]) -> bool {
+    // `help VERB` belongs to whichever grammar has the verb.
+    let verb = verb_at(words).and_then(|at| match words.get(at)?.as_str() {
+        "help" => words.get(at + 1),
+        _ => words.get(at),
+    });
+    verb.is_some_and(|verb| rabbitmqctl::knows(verb))
+}
+
+/// Options that take a value, for finding the verb behind them.
+const WITH_VALUE: [&str; 26] = [
+    "--context",
+    "--url",
+    "-H",
+    "--host",
+    "-P",
+    "--port",
+    "-u",
+    "--user",
+    "--username",
+    "--password",
+    "-p",
+    "--vhost",
+    "--ca",
+    "--timeout",
+    "-t",
+    "-o",
+    "--output",
+    "--columns",
+    "-n",
+    "--node",
+    "--formatter",
+    "-V",
+    "--tls-ca-cert-file",
+    "--tls-cert-file",
+    "--tls-key-file",
+    "--erlang-cookie",
+];
+
+/// Where the verb is: the first word that is no option and no option's value.
+pub(crate) fn verb_at(words: &[String]) -> Option<usize> {
+    let mut at = 1;
+    while let Some(word) = words.get(at) {
+        if !word.starts_with('-') {
+            return Some(at);
+        }
+        at += if WITH_VALUE.contains(&word.as_str()) {
+            2
+        } else {
+            1
+        };
+    }
+    None
+}
+
+/// The older tool of this name has `name=orders` where the newer one has `--name orders`.
+fn named_value(word: String) -> Vec<String> {
+    let is_name = |name: &str| {
+        let letters = |c: char| c.is_ascii_lowercase() || matches!(c, '_' | '-');
+        name.starts_with(|c: char| c.is_ascii_lowercase()) && name.chars().all(letters)
+    };
+    match word.split_once('=').filter(|(name, _)| is_name(name)) {
+        Some((name, value)) => vec![format!("--{}", name.replace('_', "-")), value.to_owned()],
+        None => vec![word],
+    }
+}
+
+/// Translates a `rabbitmqadmin` command line without its global flags to sluicectl's grammar.
+pub(crate) fn admin_command(words: Vec<String>) -> Vec<String> {
+    let is_user = declares_user(&words);
+    let mut translated: Vec<String> = Vec::new();
+    for word in words {
+        // These options take values that often contain an equals sign.
+        let is_value = translated.last().is_some_and(|last| {
+            matches!(
+                last.as_str(),
+                "-p" | "--password"
+                    | "--password-hash"
+                    | "--name"
+                    | "--payload"
+                    | "--pattern"
+                    | "--routing-key"
+            )
+        });
+        match is_value {
+            true => translated.push(word),
+            false => translated.extend(named_value(word)),
+        }
+    }
+    for word in &mut translated {
+        let option = word.split('=').next().unwrap_or_default();
+        let ours = match option {
+            "--destination-type" => "--to",
+            "-p" | "--password" if is_user => "--secret",
+            _ => continue,
+        };
+        *word = word.replacen(option, ours, 1);
+    }
+    verb_first(translated)
+}
+
+/// Returns true if the command declares a user, in which case `--password` is the new user's.
+pub(crate) fn declares_user(words: &[String]) -> bool {
+    let command = verb_at(words).and_then(|at| words.get(at..at + 2));
+    let has = |wanted: &str| command.is_some_and(|pair| pair.iter().any(|word| word == wanted));
+    has("declare") && (has("user") || has("users"))
+}
+
+/// Puts the verb before the kind: `queues list` becomes `list queues`; and drops a kind that a
+/// verb of ours implies: `purge queue --name x`.
+fn verb_first(mut words: Vec<String>) -> Vec<String> {
+    let Some(at) = verb_at(&words) else {
+        return words;
+    };
+    let Some(second) = words.get(at + 1).cloned() else {
+        return words;
+    };
+    let first = words.get(at).cloned().unwrap_or_default();
+    if matches!(first.as_str(), "purge" | "publish" | "get")
+        && matches!(second.as_str(), "queue" | "message" | "messages")
+        && words.get(at + 2).is_some_and(|next| next.starts_with("--"))
+    {
+        words.remove(at + 1);
+        return words;
+    }
+    let kind = Kind::from_str(&first, false);
+    let verb = match second.as_str() {
+        "list" | "ls" => "list",
+        "show" => "show",
+        "declare" | "create" | "add" | "set" => "declare",
+        "delete" | "remove" | "rm" | "clear" => "delete",
+        "purge" if kind == Ok(Kind::Queues) => {
+            words.remove(at);
+            return words;
+        }
+        "bind" | "unbind" if kind == Ok(Kind::Exchanges) => {
+            words.remove(at);
+            return words;
+        }
+        _ => return words,
+    };
+    if kind.is_ok() {
+        verb.clone_into(&mut words[at]);
+        words[at + 1] = first;
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn invoked(line: &str) -> Invocation {
+        invocation(line.split(' ').map(OsString::from))
+    }
+
+    fn native(line: &str) -> Invocation {
+        Invocation::Native(line.split(' ').map(str::to_owned).collect())
+    }
+
+    fn classic(line: &str) -> Invocation {
+        Invocation::Classic(line.split(' ').map(str::to_owned).collect())
+    }
+
+    #[test]
+    fn nouns_and_verbs_may_change_places() {
+        assert_eq!(
+            invoked("sluicectl queues list"),
+            native("sluicectl list queues")
+        );
+        assert_eq!(
+            invoked("sluicectl -p v users add bob"),
+            native("sluicectl -p v declare users bob")
+        );
+        assert_eq!(
+            invoked("sluicectl queue why q"),
+            native("sluicectl queue why q")
+        );
+    }
+
+    #[test]
+    fn verbs_from_memory_are_known_with_hyphens_and_underscores() {
+        for verb in ["list_queues", "list-queues"] {
+            let line = format!("sluicectl -q {verb} name messages");
+            assert_eq!(invoked(&line), classic(&line));
+        }
+        assert_eq!(
+            invoked("/usr/bin/rabbitmqctl status"),
+            classic("sluicectl status")
+        );
+        assert_eq!(invoked("sluicectl status"), native("sluicectl status"));
+    }
+}

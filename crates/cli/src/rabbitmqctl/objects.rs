@@ -1,0 +1,156 @@
+//! Deeds on queues, connections and definitions.
+
+use std::time::Duration;
+
+use management_api::{Client, ClientError, api_path};
+
+use crate::command_context::{Shell, print};
+use crate::commands::close;
+use crate::commands::definitions;
+use crate::commands::delete::is_missing;
+use crate::failure::{DATA, Failure, Result, USAGE};
+
+use super::command_line::Asked;
+use super::options::named_node;
+use super::{Verb, Verbs};
+
+pub(super) const VERBS: Verbs = &[
+    ("delete_queue", delete_queue as Verb),
+    ("purge_queue", purge_queue),
+    ("close_connection", close_connection),
+    ("close_all_connections", close_all_connections),
+    ("close_all_user_connections", close_all_user_connections),
+    ("export_definitions", export_definitions),
+    ("import_definitions", import_definitions),
+];
+
+fn messages(client: &Client, path: &str, field: &str) -> Result<u64, ClientError> {
+    Ok(client.get(path)?[field].as_u64().unwrap_or_default())
+}
+
+fn delete_queue(shell: &Shell, asked: &Asked) -> Result<()> {
+    let [queue] = asked.exactly(["queue_name"])?;
+    let vhost = asked.vhost();
+    asked.banner(&format!("Deleting queue '{queue}' on vhost '{vhost}' ..."));
+    let client = shell.client()?;
+    let path = api_path(["queues", vhost, queue]);
+    let (if_empty, if_unused) = (asked.has("if-empty"), asked.has("if-unused"));
+    let deleted = messages(client, &path, "messages_ready").and_then(|messages| {
+        client.delete(&format!("{path}?if-empty={if_empty}&if-unused={if_unused}"))?;
+        Ok(messages)
+    });
+    match deleted {
+        Ok(messages) => {
+            let word = if messages == 1 { "message" } else { "messages" };
+            print(&format!(
+                "Queue was successfully deleted with {messages} ready {word}\n"
+            ));
+            Ok(())
+        }
+        Err(error) if is_missing(&error) => {
+            Err(Failure::new(USAGE, "No such queue was found").next("list_queues"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn purge_queue(shell: &Shell, asked: &Asked) -> Result<()> {
+    let [queue] = asked.exactly(["queue"])?;
+    let vhost = asked.vhost();
+    asked.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
+    let path = api_path(["queues", vhost, queue, "contents"]);
+    match shell.client()?.delete(&path) {
+        Ok(()) => Ok(()),
+        Err(error) if is_missing(&error) => {
+            let what = "Object (queue, stream, exchange, etc) was not found";
+            Err(Failure::new(DATA, what).next("list_queues"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn close_connection(shell: &Shell, asked: &Asked) -> Result<()> {
+    let (name, reason) = match asked.arguments() {
+        [name] => (name.as_str(), ""),
+        _ => {
+            let [name, reason] = asked.exactly(["connectionpid", "explanation"])?;
+            (name, reason)
+        }
+    };
+    asked.banner(&format!("Closing connection {name}, reason: {reason}..."));
+    // As `list_connections` tells it, or by its whole name.
+    let name = match name.contains(' ') {
+        true => name.to_owned(),
+        false => name.replace("->", " -> "),
+    };
+    let client = close::client(shell, Some(reason))?;
+    unless_missing(client.delete(&api_path(["connections", &name])))
+}
+
+fn unless_missing(closed: Result<(), ClientError>) -> Result<()> {
+    match closed {
+        Err(error) if !is_missing(&error) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+fn close_all_connections(shell: &Shell, asked: &Asked) -> Result<()> {
+    // rabbitmq: --global means every virtual host, on one node
+    let only_node = asked
+        .has("global")
+        .then(|| named_node(shell, asked))
+        .transpose()?;
+    let delay_ms = asked.number::<u64>("per-connection-delay")?;
+    let selection = close::Selection {
+        vhost: asked.option("vhost").filter(|_| only_node.is_none()),
+        node: only_node.as_deref(),
+        // rabbitmq: 0 means no limit
+        limit: asked.number::<usize>("limit")?.filter(|limit| *limit > 0),
+        delay: Duration::from_millis(delay_ms.unwrap_or_default()),
+    };
+    let reason = asked.arguments().first().map(String::as_str);
+    asked.banner("Closing all connections ...");
+    let closed = close::all(shell, &selection, reason)?;
+    print(&format!("Closed {closed} connections\n"));
+    Ok(())
+}
+
+fn close_all_user_connections(shell: &Shell, asked: &Asked) -> Result<()> {
+    let mut words = asked.arguments().iter().map(String::as_str);
+    let user = words.next().unwrap_or_default();
+    asked.banner(&format!("Closing connections of user {user} ..."));
+    let client = close::client(shell, words.next())?;
+    unless_missing(client.delete(&api_path(["connections", "username", user])))
+}
+
+fn require_json(asked: &Asked) -> Result<()> {
+    match asked.option("format") {
+        Some(format) if !format.eq_ignore_ascii_case("json") => {
+            let what = format!("definitions in the format '{format}' are not supported");
+            Err(Failure::new(USAGE, what).next("use --format json"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn export_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
+    require_json(asked)?;
+    let file = asked.arguments().first().map_or("-", String::as_str);
+    if file != "-" {
+        asked.banner(&format!(
+            "Exporting definitions in JSON to a file at \"{file}\" ..."
+        ));
+    }
+    definitions::export(shell, file)
+}
+
+fn import_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
+    require_json(asked)?;
+    let file = asked.arguments().first().map_or("-", String::as_str);
+    asked.banner(&format!(
+        "Importing definitions in JSON from a file at \"{file}\" ..."
+    ));
+    definitions::import(shell, file)?;
+    asked.banner("Successfully started definition import. This process is asynchronous and can take some time.");
+    Ok(())
+}

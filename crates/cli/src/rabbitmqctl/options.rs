@@ -1,0 +1,165 @@
+//! Refuses options that a command would otherwise ignore.
+
+use serde_json::Value;
+
+use crate::command_context::Shell;
+use crate::commands::list::node;
+use crate::failure::{Failure, Result, USAGE};
+
+use super::command_line::Asked;
+use super::help;
+
+/// Options that every command accepts. The last two configure Erlang distribution in RabbitMQ's
+/// tools and have no counterpart in HTTP.
+const COMMON: [&str; 20] = [
+    "context",
+    "url",
+    "host",
+    "port",
+    "user",
+    "password",
+    "ca",
+    "insecure",
+    "tls-cert-file",
+    "tls-key-file",
+    "vhost",
+    "node",
+    "timeout",
+    "formatter",
+    "quiet",
+    "silent",
+    "table-headers",
+    "no-table-headers",
+    "longnames",
+    "erlang-cookie",
+];
+
+/// Commands that change the node that answers.
+const CHANGE_ONE_NODE: [&str; 7] = [
+    "drain",
+    "revive",
+    "suspend_listeners",
+    "resume_listeners",
+    "set_vm_memory_high_watermark",
+    "set_disk_free_limit",
+    "eval",
+];
+
+/// Other commands whose result depends on the node that answers.
+const READ_ONE_NODE: [&str; 19] = [
+    "ping",
+    "check_running",
+    "is_running",
+    "is_booting",
+    "await_startup",
+    "wait",
+    "status",
+    "report",
+    "environment",
+    "memory_breakdown",
+    "server_version",
+    "listeners",
+    "check_local_alarms",
+    "check_port_listener",
+    "check_protocol_listener",
+    "check_port_connectivity",
+    "check_certificate_expiration",
+    "check_if_node_is_quorum_critical",
+    "await_online_quorum_plus_one",
+];
+
+/// Fails unless each option is a common one or appears in the command's help.
+pub(super) fn check(asked: &Asked) -> Result<()> {
+    let verb = asked.verb();
+    let usage = help::arguments(verb);
+    let is_known = |option: &str| {
+        let mut words = usage.split([' ', '[', ']', '|']);
+        COMMON.contains(&option) || words.any(|word| word.strip_prefix("--") == Some(option))
+    };
+    match asked.option_names().find(|option| !is_known(option)) {
+        None => Ok(()),
+        Some(option) => Err(
+            Failure::new(USAGE, format!("{verb} does not support --{option}"))
+                .next(format!("{verb} {usage}").trim_end()),
+        ),
+    }
+}
+
+/// Fails if `--node` asks for another node than the one that answers, where that matters.
+pub(super) fn check_node(shell: &Shell, asked: &Asked) -> Result<()> {
+    let Some(wanted) = asked.option("node") else {
+        return Ok(());
+    };
+    let verb = asked.verb().replace('-', "_");
+    let changes = CHANGE_ONE_NODE.contains(&verb.as_str());
+    if !changes && !READ_ONE_NODE.contains(&verb.as_str()) {
+        return Ok(());
+    }
+    // Health checks also run without a login, and before the node has started.
+    let Ok(nodes) = shell.client()?.get("/api/nodes") else {
+        return Ok(());
+    };
+    let members = names(&nodes);
+    let answering = node(shell)?;
+    if is_acceptable(wanted, &answering, &members, changes) {
+        return Ok(());
+    }
+    Err(
+        Failure::new(USAGE, format!("cannot run {verb} on node {wanted}"))
+            .why(format!("the HTTP API in use belongs to node {answering}"))
+            .next("select the node with --url http://HOST:15672"),
+    )
+}
+
+/// Returns the member that `--node` names, or else the node that answers.
+pub(super) fn named_node(shell: &Shell, asked: &Asked) -> Result<String> {
+    let answering = node(shell)?;
+    let Some(wanted) = asked.option("node") else {
+        return Ok(answering);
+    };
+    let nodes = shell.client()?.get("/api/nodes")?;
+    let members = names(&nodes);
+    if members.contains(&wanted) {
+        return Ok(wanted.to_owned());
+    }
+    match is_acceptable(wanted, &answering, &members, true) {
+        true => Ok(answering),
+        false => Err(Failure::new(
+            USAGE,
+            format!("node {wanted} is not a member of the cluster"),
+        )
+        .next("cluster_status")),
+    }
+}
+
+fn names(nodes: &Value) -> Vec<&str> {
+    let nodes = nodes.as_array().into_iter().flatten();
+    nodes.filter_map(|node| node["name"].as_str()).collect()
+}
+
+/// Scripts written for RabbitMQ use names that no member has. Such a name stands for the node that
+/// answers, unless that could change the wrong node of a cluster.
+fn is_acceptable(wanted: &str, answering: &str, members: &[&str], changes: bool) -> bool {
+    let local_name = wanted.strip_suffix("@localhost").unwrap_or(wanted);
+    if members.contains(&wanted) {
+        return wanted == answering;
+    }
+    !changes || members.len() <= 1 || answering.split('@').next() == Some(local_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_never_changes_another_node_than_the_named_one() {
+        let members = ["rabbit@a", "rabbit@b"];
+        let accepts = |wanted, changes| is_acceptable(wanted, "rabbit@a", &members, changes);
+        for wanted in ["rabbit@a", "rabbit", "rabbit@localhost"] {
+            assert!(accepts(wanted, true), "{wanted}");
+        }
+        assert!(!accepts("rabbit@b", true) && !accepts("rabbit@b", false));
+        assert!(!accepts("rabbit@c", true) && accepts("rabbit@c", false));
+        assert!(is_acceptable("rabbit@c", "rabbit@a", &["rabbit@a"], true));
+    }
+}

@@ -1,0 +1,222 @@
+//! `rabbitmq-plugins`: what this broker has counts as enabled, and nothing can be added.
+//!
+//! Asks no broker: images are built with these commands, before there is one. Which plugins somebody asked for is
+//! kept in a file, so that tools which look again find what they wanted.
+// rabbitmq: rabbitmq-plugins 4.3
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use std::path::{Path, PathBuf};
+
+use super::VERSION;
+use crate::command_context::print;
+use crate::failure::{Failure, Result, UNAVAILABLE, USAGE};
+
+/// The plugins whose work this broker does by itself.
+const BUILT_IN: [&str; 9] = [
+    "rabbitmq_auth_mechanism_ssl",
+    "rabbitmq_consistent_hash_exchange",
+    "rabbitmq_delayed_message_exchange",
+    "rabbitmq_management",
+    "rabbitmq_management_agent",
+    "rabbitmq_prometheus",
+    "rabbitmq_random_exchange",
+    "rabbitmq_recent_history_exchange",
+    "rabbitmq_web_dispatch",
+];
+
+/// Those that count as asked for where nobody has said anything, as images with the management interface come.
+const ASKED_FOR: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
+
+/// Where it is kept what somebody asked for.
+// rabbitmq: enabled_plugins
+const FILE: &str = "/etc/rabbitmq/enabled_plugins";
+
+const HELP: &str = "\
+Usage: rabbitmq-plugins COMMAND
+
+SluiceMQ's plugins are built in and always active. Other plugins cannot be loaded.
+
+Commands:
+  list [-E] [-m] [PATTERN]  List the plugins (-E: only explicitly enabled ones, -m: only names)
+  is_enabled PLUGIN...      Check that the plugins are built in
+  enable PLUGIN...          Mark plugins as explicitly enabled
+  disable PLUGIN...         Stop marking plugins as explicitly enabled
+  set PLUGIN...             Mark only these plugins as explicitly enabled
+  directories               Report that there are no plugin directories
+";
+
+/// Runs a command; the first word is the program's name.
+pub(crate) fn run(words: &[String]) -> Result<()> {
+    let file = std::env::var_os("RABBITMQ_ENABLED_PLUGINS_FILE").unwrap_or_else(|| FILE.into());
+    print(&answer(words, &PathBuf::from(file))?);
+    Ok(())
+}
+
+fn answer(words: &[String], file: &Path) -> Result<String> {
+    let options = words.iter().skip(1).filter(|word| word.starts_with('-'));
+    let is_set = |names: [&str; 2]| {
+        options
+            .clone()
+            .any(|option| names.contains(&option.as_str()))
+    };
+    let mut plain = words.iter().skip(1).filter(|word| !word.starts_with('-'));
+    let verb = plain.next().map_or("help", String::as_str);
+    let verb = if is_set(["-h", "--help"]) {
+        "help"
+    } else {
+        verb
+    };
+    let named: Vec<&str> = plain.map(String::as_str).collect();
+    let quiet = is_set(["-q", "--quiet"]);
+    match verb {
+        "list" => {
+            let asked_for = asked_for(file);
+            let known = BUILT_IN.into_iter();
+            let known: Vec<&str> = match is_set(["-E", "--explicitly-enabled"]) {
+                true => known.filter(|name| asked_for.contains(*name)).collect(),
+                false => known.collect(),
+            };
+            let pattern = named.first().copied().unwrap_or_default();
+            Ok(list(&known, pattern, quiet, is_set(["-m", "--minimal"])))
+        }
+        "is_enabled" => all_built_in(&named).map(|()| sentence(&named, "enabled")),
+        "enable" | "set" => {
+            all_built_in(&named)?;
+            let before = match verb {
+                "set" => BTreeSet::new(),
+                _ => asked_for(file),
+            };
+            let named_now = named.iter().map(|name| (*name).to_owned());
+            keep(file, &before.into_iter().chain(named_now).collect());
+            Ok(sentence(&named, "enabled"))
+        }
+        "disable" => {
+            let mut left = asked_for(file);
+            left.retain(|name| !named.contains(&name.as_str()));
+            keep(file, &left);
+            Ok(named.iter().map(|name| disabled(name)).collect())
+        }
+        "directories" => {
+            Ok("Plugins are built in, so there are no plugin directories.\n".to_owned())
+        }
+        "help" => Ok(HELP.to_owned()),
+        other => Err(Failure::new(USAGE, format!("Command '{other}' not found."))),
+    }
+}
+
+fn list(known: &[&str], pattern: &str, quiet: bool, minimal: bool) -> String {
+    let mut text = match quiet {
+        true => String::new(),
+        false => format!("Listing plugins with pattern \"{pattern}\" ...\n"),
+    };
+    let wanted = known.iter().filter(|name| name.contains(pattern));
+    for name in wanted {
+        // Writing to a string cannot fail.
+        let _ = match minimal {
+            true => writeln!(text, "{name}"),
+            false => writeln!(text, "[E*] {name:<33} {VERSION}"),
+        };
+    }
+    text
+}
+
+fn sentence(named: &[&str], how: &str) -> String {
+    let lines = named.iter().map(|name| format!("Plugin {name} is {how}\n"));
+    lines.collect()
+}
+
+fn all_built_in(named: &[&str]) -> Result<()> {
+    match named.iter().find(|name| !BUILT_IN.contains(name)) {
+        None => Ok(()),
+        Some(missing) => Err(Failure::new(
+            UNAVAILABLE,
+            format!(
+                "Plugin {missing} is not enabled: it is not built in, and SluiceMQ cannot \
+                 load plugins"
+            ),
+        )
+        .next("rabbitmq-plugins list")),
+    }
+}
+
+/// What is built in stays: its listener is a matter of the configuration.
+fn disabled(name: &str) -> String {
+    match BUILT_IN.contains(&name) {
+        true => format!(
+            "Plugin {name} is built in and stays active, but is no longer listed as \
+             explicitly enabled\n"
+        ),
+        false => format!("Plugin {name} is disabled\n"),
+    }
+}
+
+fn asked_for(file: &Path) -> BTreeSet<String> {
+    let Ok(text) = std::fs::read_to_string(file) else {
+        return ASKED_FOR.map(str::to_owned).into();
+    };
+    let names = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let names = names.filter(|name| !name.is_empty());
+    names.map(str::to_owned).collect()
+}
+
+/// As an Erlang term, since others may read it. A folder that cannot be written keeps nothing, which harms nobody.
+fn keep(file: &Path, names: &BTreeSet<String>) {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    if let Some(folder) = file.parent() {
+        let _ = std::fs::create_dir_all(folder);
+    }
+    let _ = std::fs::write(file, format!("[{}].\n", names.join(",")));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn said(line: &str) -> Result<String, String> {
+        let folder = tempfile::tempdir().expect("a folder");
+        said_with(line, &folder.path().join("enabled_plugins"))
+    }
+
+    fn said_with(line: &str, file: &Path) -> Result<String, String> {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        answer(&words, file).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn whoever_looks_again_finds_what_was_asked_for() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("etc/enabled_plugins");
+        let listed = || said_with("p list -E -m -q", &file).unwrap();
+        assert_eq!(listed(), "rabbitmq_management\nrabbitmq_prometheus\n");
+        assert!(said_with("p disable rabbitmq_prometheus", &file).is_ok());
+        assert!(said_with("p enable rabbitmq_random_exchange", &file).is_ok());
+        assert_eq!(listed(), "rabbitmq_management\nrabbitmq_random_exchange\n");
+    }
+
+    #[test]
+    fn what_is_built_in_is_enabled() {
+        let names = said("p list -E -m -q management").unwrap();
+        assert_eq!(names, "rabbitmq_management\n");
+        let names = said("p list -e -m -q management").unwrap();
+        assert_eq!(names, "rabbitmq_management\nrabbitmq_management_agent\n");
+        assert_eq!(
+            said("p enable --offline rabbitmq_management rabbitmq_prometheus").unwrap(),
+            "Plugin rabbitmq_management is enabled\nPlugin rabbitmq_prometheus is enabled\n"
+        );
+        let stays = said("p disable rabbitmq_management").unwrap();
+        assert!(stays.contains("built in"), "{stays}");
+    }
+
+    #[test]
+    fn nothing_can_be_added() {
+        let refused = said("p enable rabbitmq_management rabbitmq_shovel").unwrap_err();
+        assert!(
+            refused.contains("rabbitmq_shovel is not enabled"),
+            "{refused}"
+        );
+        assert!(said("p disable rabbitmq_shovel").is_ok());
+        assert!(said("p frobnicate").is_err());
+    }
+}

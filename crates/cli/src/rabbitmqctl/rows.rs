@@ -1,0 +1,238 @@
+//! Rows as the older tools print them: separated by tabs, or in the format asked for.
+
+use serde_json::{Map, Value, json};
+
+use crate::command_context::{print, print_data};
+use crate::failure::{Failure, Result, USAGE};
+use crate::output::csv::{self, Quoting};
+use crate::output::{Table, at, escape};
+
+use super::command_line::Asked;
+
+/// A column's name for the tool, and where its value is in the API's answer.
+pub(super) type Field = (&'static str, &'static str);
+
+/// The columns asked for, else the usual ones.
+pub(super) fn chosen<'a>(
+    asked: &Asked,
+    known: &'a [Field],
+    usual: &[&str],
+) -> Result<Vec<&'a Field>> {
+    let words = asked.arguments().iter();
+    let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
+    names.retain(|name| !name.is_empty());
+    if names.is_empty() {
+        names = usual.to_vec();
+    }
+    let find = |name: &str| known.iter().find(|(known, _)| *known == name);
+    let unknown: Vec<&str> = names
+        .iter()
+        .copied()
+        .filter(|name| find(name).is_none())
+        .collect();
+    if !unknown.is_empty() {
+        let keys = unknown.join(", ");
+        let what = format!("Error (argument validation): Info key(s) {keys} are not supported");
+        let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
+        return Err(Failure::new(USAGE, what).next(format!("choose from: {}", known.join(" "))));
+    }
+    Ok(names.into_iter().filter_map(find).collect())
+}
+
+/// Prints rows of these columns.
+pub(super) fn show(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<()> {
+    let text = text(asked, rows, fields)?;
+    match asked.option("formatter") {
+        Some("csv") => print_data(&text),
+        _ => print(&text),
+    }
+    Ok(())
+}
+
+fn text(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<String> {
+    let with_heads = !asked.has("silent") && !asked.has("no-table-headers");
+    let heads = || fields.iter().map(|(name, _)| (*name).to_owned());
+    let cells = |row: &Value| -> Vec<String> {
+        fields
+            .iter()
+            .map(|(_, field)| escape::line(&plain(at(row, field))))
+            .collect()
+    };
+    Ok(match asked.option("formatter").unwrap_or("table") {
+        "json" => json_lines(rows, fields),
+        "json_stream" => objects(rows, fields)
+            .map(|row| row.to_string() + "\n")
+            .collect(),
+        "csv" => {
+            let quoted = |cell: String| csv::cell(&cell, None, Quoting::Always);
+            let mut lines = vec![heads().map(quoted).collect::<Vec<_>>().join(",")];
+            lines.extend(rows.iter().map(|row| {
+                let cells = fields.iter().map(|(_, field)| {
+                    let value = at(row, field);
+                    csv::cell(&plain(value), value, Quoting::Always)
+                });
+                cells.collect::<Vec<_>>().join(",")
+            }));
+            lines.join("\n") + "\n"
+        }
+        "pretty_table" => {
+            let mut table = Table::new(heads());
+            rows.iter().for_each(|row| table.push(cells(row)));
+            table.to_string()
+        }
+        "table" => {
+            let mut text = String::new();
+            if with_heads && !rows.is_empty() {
+                text.push_str(&heads().collect::<Vec<_>>().join("\t"));
+                text.push('\n');
+            }
+            for row in rows {
+                text.push_str(&cells(row).join("\t"));
+                text.push('\n');
+            }
+            text
+        }
+        other => {
+            return Err(Failure::new(USAGE, format!("unknown formatter '{other}'"))
+                .next("--formatter table, json, json_stream, csv or pretty_table"));
+        }
+    })
+}
+
+fn objects<'a>(rows: &'a [Value], fields: &'a [&Field]) -> impl Iterator<Item = Value> + 'a {
+    rows.iter().map(|row| {
+        let values = fields.iter().map(|(name, field)| {
+            (
+                (*name).to_owned(),
+                at(row, field).map_or_else(|| "".into(), typed),
+            )
+        });
+        Value::Object(values.collect::<Map<_, _>>())
+    })
+}
+
+/// A value as these tools put it into JSON: what is not set is an empty text, and a table is a list of names with
+/// their types.
+fn typed(value: &Value) -> Value {
+    match value {
+        Value::Null => "".into(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, value)| json!([name, type_name(value), typed(value)]))
+            .collect(),
+        other => other.clone(),
+    }
+}
+
+/// The AMQP type that a value of a table most likely had: the API tells values only.
+fn type_name(value: &Value) -> &'static str {
+    let fits = |number: i64| i32::try_from(number).is_ok();
+    match value {
+        Value::Null => "void",
+        Value::Bool(_) => "bool",
+        Value::Number(number) if number.is_f64() => "double",
+        Value::Number(number) if number.as_i64().is_some_and(fits) => "signedint",
+        Value::Number(_) => "long",
+        Value::String(_) => "longstr",
+        Value::Array(_) => "array",
+        Value::Object(_) => "table",
+    }
+}
+
+// rabbitmq: the brackets and each object on lines of their own
+fn json_lines(rows: &[Value], fields: &[&Field]) -> String {
+    let objects: Vec<String> = objects(rows, fields).map(|row| row.to_string()).collect();
+    format!("[\n{}\n]\n", objects.join("\n,"))
+}
+
+/// A value as these tools write it: lists and tables in Erlang's clothes.
+pub(super) fn plain(value: Option<&Value>) -> String {
+    match value {
+        None | Some(Value::Null) => String::new(),
+        Some(Value::String(text)) => text.clone(),
+        Some(Value::Array(items)) => {
+            let items: Vec<_> = items.iter().map(|item| plain(Some(item))).collect();
+            format!("[{}]", items.join(", "))
+        }
+        Some(Value::Object(fields)) => {
+            let pairs: Vec<_> = fields
+                .iter()
+                .map(|(key, value)| match value {
+                    Value::String(text) => format!("{{\"{key}\",\"{text}\"}}"),
+                    other => format!("{{\"{key}\",{}}}", plain(Some(other))),
+                })
+                .collect();
+            format!("[{}]", pairs.join(","))
+        }
+        Some(other) => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(line: &str) -> String {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        let asked = Asked::parse(&words).expect("a command line");
+        let rows = [
+            json!({"name": "a", "messages": 1, "arguments": {"x-queue-type": "quorum", "x-n": 5}}),
+            json!({"name": "b", "messages": 0, "arguments": {}}),
+        ];
+        let known = [
+            ("name", "name"),
+            ("messages", "messages"),
+            ("arguments", "arguments"),
+        ];
+        let fields = chosen(&asked, &known, &["name", "messages"]).expect("columns");
+        text(&asked, &rows, &fields).expect("text")
+    }
+
+    #[test]
+    fn rows_are_separated_by_tabs_below_their_heads() {
+        assert_eq!(shown("x list_queues"), "name\tmessages\na\t1\nb\t0\n");
+        assert_eq!(shown("x list_queues -s name"), "a\nb\n");
+    }
+
+    #[test]
+    fn arguments_look_as_erlang_prints_them() {
+        assert_eq!(
+            shown("x list_queues --no-table-headers arguments"),
+            "[{\"x-n\",5},{\"x-queue-type\",\"quorum\"}]\n[]\n"
+        );
+    }
+
+    #[test]
+    fn json_is_an_array_of_the_columns() {
+        assert_eq!(
+            shown("x list_queues --formatter json"),
+            "[\n{\"messages\":1,\"name\":\"a\"}\n,{\"messages\":0,\"name\":\"b\"}\n]\n"
+        );
+    }
+
+    #[test]
+    fn tables_and_what_is_not_set_have_the_shape_that_scripts_read() {
+        let arguments = json!({"x-max-length": 5, "x-queue-type": "quorum"});
+        assert_eq!(
+            typed(&arguments),
+            json!([
+                ["x-max-length", "signedint", 5],
+                ["x-queue-type", "longstr", "quorum"]
+            ])
+        );
+        assert_eq!(typed(&Value::Null), json!(""));
+    }
+
+    #[test]
+    fn unknown_columns_are_a_fault_of_usage() {
+        let asked =
+            Asked::parse(&["x".into(), "list_queues".into(), "bogus".into()]).expect("words");
+        let refused = chosen(&asked, &[("name", "name")], &["name"]).expect_err("unknown");
+        assert_eq!(refused.code, USAGE);
+        assert!(
+            refused
+                .to_string()
+                .contains("Info key(s) bogus are not supported")
+        );
+    }
+}

@@ -1,0 +1,411 @@
+//! The verbs of the older tools: their words, columns and exit codes.
+
+use broker::Signal;
+use broker_core::Refusal;
+
+use crate::support::{Ran, Stage};
+
+#[test]
+fn queues_are_listed_as_the_older_tool_lists_them() {
+    let stage = Stage::set();
+    stage.run("declare queue q").ok();
+    stage.run("publish -k q x").ok();
+    insta::assert_snapshot!(stage.run("list_queues name messages").ok(), @r"
+    Timeout: 60.0 seconds ...
+    Listing queues for vhost / ...
+    name	messages
+    q	1
+    ");
+    assert_eq!(stage.run("list-queues -q name").ok(), "name\nq\n");
+    assert_eq!(stage.run("list_queues -s messages name").ok(), "1\tq\n");
+    assert_eq!(
+        stage.run("list_queues --formatter json").ok(),
+        "[\n{\"messages\":1,\"name\":\"q\"}\n]\n"
+    );
+    assert_eq!(stage.run("list_queues -q -p unknown").ok(), "");
+    stage.run("list_queues bogus").fails_with(64);
+}
+
+#[test]
+fn a_compatible_command_is_in_the_main_help_and_has_its_own() {
+    let stage = Stage::set();
+    assert!(stage.run("--help").ok().contains("quorum_status"));
+    for line in ["help add_user", "add_user --help", "add-user -h"] {
+        let help = stage.run(line).ok();
+        assert!(help.contains("add_user USER [PASSWORD]"), "{help}");
+        assert!(!help.contains("list_queues"), "{help}");
+    }
+}
+
+#[test]
+fn users_come_and_go_with_the_usual_words_and_codes() {
+    let stage = Stage::set();
+    stage.run("add_user bob pw").ok();
+    stage.run("add_user bob pw").fails_with(70);
+    stage.run("set_user_tags bob monitoring").ok();
+    stage
+        .run_words(&["set_permissions", "-p", "/", "bob", ".*", ".*", ".*"])
+        .ok();
+    assert_eq!(
+        stage.run("list_users -s").ok(),
+        "bob\t[monitoring]\nguest\t[administrator]\n"
+    );
+    assert_eq!(stage.run("authenticate_user -q bob pw").ok(), "Success\n");
+    stage.run("authenticate_user bob wrong").fails_with(65);
+    stage.run("add_user without-a-password").fails_with(65);
+    stage.run("change_password bob new").ok();
+    assert_eq!(stage.run("authenticate_user -q bob new").ok(), "Success\n");
+    stage.run("change_password nobody x").fails_with(67);
+    stage.run("set_user_limits bob {\"max-channels\":5}").ok();
+    assert_eq!(
+        stage.run("list_user_limits -q --user bob").ok(),
+        "{\"max-channels\":5}\n"
+    );
+    stage.run("delete_user bob").ok();
+    stage.run("delete_user bob").ok();
+}
+
+#[test]
+fn a_protected_user_is_still_the_operators() {
+    let stage = Stage::set();
+    stage.run("add_user bob pw").ok();
+    stage.run("set_user_tags bob protected").ok();
+    stage.run("change_password bob new").ok();
+    assert_eq!(stage.run("authenticate_user -q bob new").ok(), "Success\n");
+    stage.run("set_user_tags bob monitoring protected").ok();
+    stage.run("delete_user bob").ok();
+    assert_eq!(stage.run("list_users -s").ok(), "guest\t[administrator]\n");
+}
+
+#[test]
+fn nodes_are_told_to_scripts_as_json() {
+    let stage = Stage::set();
+    let told = |line: &str| -> serde_json::Value {
+        serde_json::from_str(&stage.run(line).ok()).expect("JSON")
+    };
+    let cluster = told("cluster_status --formatter json");
+    assert_eq!(cluster["running_nodes"], serde_json::json!(["rabbit@test"]));
+    let version = &cluster["versions"]["rabbit@test"]["rabbitmq_version"];
+    assert_eq!(version, "4.3.6");
+}
+
+#[test]
+fn policies_and_limits_are_kept_as_from_memory() {
+    let stage = Stage::set();
+    stage
+        .run_words(&[
+            "set_policy",
+            "p",
+            "^a",
+            "{\"max-length\":5}",
+            "--apply-to",
+            "queues",
+        ])
+        .ok();
+    insta::assert_snapshot!(stage.run("list_policies").ok(), @r#"
+    Listing policies for vhost "/" ...
+    vhost	name	pattern	apply-to	definition	priority
+    /	p	^a	queues	{"max-length":5}	0
+    "#);
+    let rows = stage.run("list_policies --formatter json").ok();
+    assert!(
+        rows.contains(r#""definition":"{\"max-length\":5}""#),
+        "{rows}"
+    );
+    stage
+        .run_words(&["set_policy", "odd", "^a", "{\"bogus\":5}"])
+        .fails_with(69);
+    stage.run("clear_policy p").ok();
+    let told = stage.run("clear_policy p").fails_with(69);
+    assert!(told.contains("Parameter does not exist"), "{told}");
+    stage
+        .run_words(&["set_vhost_limits", "{\"max-queues\":5}"])
+        .ok();
+    assert_eq!(
+        stage.run("list_vhost_limits -q").ok(),
+        "{\"max-queues\":5}\n"
+    );
+    stage.run("clear_vhost_limits").ok();
+    assert_eq!(stage.run("list_vhost_limits -q").ok(), "{}\n");
+}
+
+#[test]
+fn checks_answer_with_their_words_and_fail_with_69() {
+    let stage = Stage::set();
+    let line = |line: &str| stage.run(&format!("{line} -q")).ok();
+    assert_eq!(line("ping"), "Ping succeeded\n");
+    assert_eq!(
+        line("check_running"),
+        "RabbitMQ on node rabbit@test is fully booted and running\n"
+    );
+    assert_eq!(
+        line("check_alarms"),
+        "Node rabbit@test reported no alarms, local or clusterwide\n"
+    );
+    assert_eq!(
+        line("check_virtual_hosts"),
+        "Node rabbit@test reported all vhosts as running\n"
+    );
+    assert_eq!(
+        line("check_port_listener 5672"),
+        "A listener for port 5672 is running on node rabbit@test.\n"
+    );
+    stage.run("check_port_listener 1").fails_with(69);
+    assert_eq!(line("await_startup"), "");
+    assert!(line("cluster_status").contains("Running Nodes\n\nrabbit@test\n"));
+}
+
+#[test]
+fn health_needs_no_login() {
+    let stage = Stage::set();
+    let health = format!("http://{}", stage.metrics);
+    let run = |line: &str| {
+        let mut command = stage.command();
+        command
+            .env("SLUICECTL_URL", format!("http://{}", stage.api))
+            .env("SLUICECTL_HEALTH_URL", &health)
+            .env("SLUICECTL_PASSWORD", "changed since");
+        Ran::of(command.args(line.split(' ')).output().expect("the program"))
+    };
+    assert_eq!(run("health ready").ok(), "ready: ok\n");
+    assert_eq!(run("health live").ok(), "live: ok\n");
+    assert_eq!(run("ping -q").ok(), "Ping succeeded\n");
+    assert!(run("check_running -q").ok().contains("fully booted"));
+    assert_eq!(run("await_startup -q").ok(), "");
+    assert!(run("list_queues -q").code != 0, "the login is refused");
+}
+
+#[test]
+fn inside_of_a_container_the_first_user_operates_the_broker() {
+    let stage = Stage::set();
+    let secret = stage.folder().join("secret");
+    std::fs::write(&secret, "guest\n").expect("written");
+    let run = |key: &str, value: &str| {
+        let mut command = stage.command();
+        command
+            .env("SLUICECTL_URL", format!("http://{}", stage.api))
+            .env("RABBITMQ_DEFAULT_USER", "guest")
+            .env(key, value)
+            .args(["whoami", "-o", "name"]);
+        Ran::of(command.output().expect("the program"))
+    };
+    let told = run("RABBITMQ_DEFAULT_PASS_FILE", &secret.to_string_lossy());
+    assert_eq!(told.ok(), "guest\n");
+    // The password was changed, or the user is gone: who has the machine operates it all the same.
+    assert_eq!(run("RABBITMQ_DEFAULT_PASS", "wrong").ok(), "operator\n");
+}
+
+#[test]
+fn a_missing_queue_has_the_codes_that_scripts_test_for() {
+    let stage = Stage::set();
+    stage.run("delete_queue none").fails_with(64);
+    stage.run("purge_queue none").fails_with(65);
+    stage.run("quorum_status none").fails_with(65);
+    stage.run("delete_vhost none").fails_with(65);
+}
+
+#[cfg(unix)]
+#[test]
+fn under_another_tools_name_it_speaks_that_tools_language() {
+    let stage = Stage::set();
+    let link = |name: &str| {
+        let path = stage.folder().join(name);
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_sluicectl"), &path).expect("a link");
+        path
+    };
+    let url = format!("http://{}", stage.api);
+    let run = |program: &std::path::Path, words: &[&str]| {
+        let mut command = std::process::Command::new(program);
+        command
+            .env_clear()
+            .env("SLUICECTL_URL", &url)
+            .env("SLUICECTL_CONFIG", stage.folder().join("c.yaml"));
+        Ran::of(command.args(words).output().expect("the program"))
+    };
+    let ctl = link("rabbitmqctl");
+    assert!(
+        run(&ctl, &["status"])
+            .ok()
+            .starts_with("Status of node rabbit@test ...\nRuntime\n")
+    );
+    let admin = link("rabbitmqadmin");
+    run(
+        &admin,
+        &["declare", "queue", "--name", "q", "--type", "quorum"],
+    )
+    .ok();
+    run(&admin, &["purge", "queue", "--name", "q"]).ok();
+    assert_eq!(
+        run(&ctl, &["-s", "list_queues", "name", "type"]).ok(),
+        "q\tquorum\n"
+    );
+}
+
+#[test]
+fn limits_of_alarms_are_set_as_from_memory_until_the_next_start() {
+    let stage = Stage::set();
+    insta::assert_snapshot!(stage.run("set_vm_memory_high_watermark 0 -q").ok(), @"");
+    let told = stage.run("check_alarms").fails_with(69);
+    assert!(told.contains("Memory alarm"), "{told}");
+    stage
+        .run("set_vm_memory_high_watermark absolute 900GiB -q")
+        .ok();
+    stage.run("set_disk_free_limit mem_relative 0 -q").ok();
+    stage.run("check_alarms").ok();
+    stage.run("set_disk_free_limit 900TiB -q").ok();
+    let told = stage.run("check_alarms").fails_with(69);
+    assert!(told.contains("disk space alarm"), "{told}");
+    stage.run("set_disk_free_limit mem_relative 0 -q").ok();
+    let alarm = "{resource_limit, memory, node()}";
+    let raise = format!("eval rabbit_alarm:set_alarm({{{alarm}, []}}).");
+    assert_eq!(stage.run(&raise).ok(), "ok\n");
+    let told = stage.run("check_alarms").fails_with(69);
+    assert!(told.contains("Memory alarm"), "{told}");
+    let end = format!("eval rabbit_alarm:clear_alarm({alarm}).");
+    assert_eq!(stage.run(&end).ok(), "ok\n");
+    stage.run("check_alarms").ok();
+    for wrong in [
+        "set_vm_memory_high_watermark much",
+        "set_vm_memory_high_watermark",
+        "set_disk_free_limit 5 apples",
+        "set_disk_free_limit 5apples",
+    ] {
+        stage.run(wrong).fails_with(64);
+    }
+}
+
+#[test]
+fn clients_are_told_why_the_operator_closes_their_connection() {
+    let stage = Stage::set();
+    let told = |closing: &[&str]| {
+        let mut session = stage.connect(40_001);
+        // It is listed a moment after it has come.
+        while !stage.run("list_connections -q name").ok().contains("40001") {}
+        stage.run_words(closing).ok();
+        match stage.told(&mut session) {
+            Signal::CloseConnection {
+                refusal: Refusal::ClosedByOperator { reason },
+            } => reason.to_string(),
+            other => panic!("{other:?}"),
+        }
+    };
+    let name = "127.0.0.1:40001 -> 127.0.0.1:5672";
+    assert_eq!(told(&["close_connection", name, "too old"]), "too old");
+    assert_eq!(told(&["close_all_connections", "moving"]), "moving");
+    assert_eq!(
+        told(&["close_all_user_connections", "guest", "für heute"]),
+        "für heute"
+    );
+    assert_eq!(
+        told(&["close", "connection", name, "--reason", "a\nb"]),
+        "a b"
+    );
+    let without = told(&["close_connection", name, ""]);
+    assert_eq!(without, "Closed via management plugin");
+}
+
+#[test]
+fn a_pre_hashed_password_is_stored_as_the_hash() {
+    let stage = Stage::set();
+    let hash = stage.run("hash_password -q pw").ok();
+    let hash = hash.trim_end();
+    stage
+        .run_words(&["add_user", "bob", hash, "--pre-hashed-password"])
+        .ok();
+    stage.run("authenticate_user bob pw").ok();
+    stage
+        .run_words(&["authenticate_user", "bob", hash])
+        .fails_with(65);
+    stage
+        .run("add_user eve !!! --pre-hashed-password")
+        .fails_with(64);
+}
+
+#[test]
+fn close_all_connections_stops_at_the_limit() {
+    let stage = Stage::set();
+    let _sessions = [40_001, 40_002, 40_003].map(|port| stage.connect(port));
+    while stage.run("list_connections -s name").ok().lines().count() < 3 {}
+    stage
+        .run("close_all_connections --limit many x")
+        .fails_with(64);
+    let closed = stage
+        .run("close_all_connections -q --global --limit 2 x")
+        .ok();
+    assert_eq!(closed, "Closed 2 connections\n");
+}
+
+#[test]
+fn quorum_status_names_the_node() {
+    let stage = Stage::set();
+    stage.run("declare queue q --type quorum").ok();
+    let shown = stage.run("quorum_status q").ok();
+    assert!(shown.contains("q on node rabbit@test ..."), "{shown}");
+}
+
+#[test]
+fn the_alarm_checks_fail_during_an_alarm() {
+    let stage = Stage::set();
+    let shown = stage.run("check_local_alarms").ok();
+    assert!(shown.contains("reported no local alarms"), "{shown}");
+    stage.run("set_vm_memory_high_watermark 0").ok();
+    for check in ["check_local_alarms", "check_alarms"] {
+        let shown = stage.run(check).fails_with(69);
+        assert!(
+            shown.contains("Memory alarm on node rabbit@test"),
+            "{shown}"
+        );
+    }
+    stage.run("health local-alarms").fails_with(69);
+}
+
+#[test]
+fn wait_fails_if_the_process_ends_before_the_broker_is_ready() {
+    let stage = Stage::set();
+    let link = stage.folder().join("rabbitmqctl");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_sluicectl"), &link).expect("a link");
+    let wait = |pid: u32, timeout: &str| {
+        let mut command = std::process::Command::new(&link);
+        command
+            .env_clear()
+            .env("SLUICECTL_CONFIG", stage.folder().join("contexts.yaml"))
+            .env("SLUICECTL_URL", format!("http://{}", stage.api))
+            .args(["wait", "--pid", &pid.to_string(), "--timeout", timeout]);
+        crate::support::Ran::of(command.output().expect("the program"))
+    };
+    wait(std::process::id(), "30").ok();
+    wait(0, "30").fails_with(64);
+
+    stage.run("suspend_listeners").ok();
+    let mut ended = stage.command().arg("--version").spawn().expect("a process");
+    ended.wait().expect("its exit status");
+    let error = wait(ended.id(), "30").fails_with(69);
+    assert!(error.contains("is not running"), "{error}");
+    wait(std::process::id(), "0.2").fails_with(75);
+}
+
+#[test]
+fn an_option_is_applied_or_refused() {
+    let stage = Stage::set();
+    stage.run("declare queue q").ok();
+    for line in [
+        "delete_queue q --dry-run",
+        "delete_queue q --if-emtpy yes",
+        "delete_queue q --timeout soon",
+        "export_definitions --format erlang",
+        "rebalance classic",
+        "memory_breakdown --unit apples",
+    ] {
+        stage.run(line).fails_with(64);
+    }
+    assert_eq!(
+        stage.run("list_queues -s --local -n rabbit name").ok(),
+        "q\n"
+    );
+    assert!(
+        stage
+            .run("memory_breakdown --unit MB")
+            .ok()
+            .contains(" mb ")
+    );
+}

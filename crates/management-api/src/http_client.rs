@@ -1,0 +1,650 @@
+//! A small blocking client of the HTTP API, for programs that ask now and then.
+//!
+//! Knows how requests are written and how refusals read; must not know what is asked for.
+
+use std::io::{self, BufRead, BufReader, Read};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use ureq::http::{HeaderValue, Uri};
+use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
+use ureq::{Agent, Body, Proxy, http};
+
+use crate::REASON_HEADER;
+use crate::error::ErrorBody;
+use crate::operator_key::{
+    KEY_FILE_ROUTE, KeyFileLocation, OPERATOR_KEY_HEADER, read_operator_key,
+};
+use crate::server_verifier::ServerVerifier;
+use crate::tls_connector::TlsConnector;
+
+/// Most bytes of an answer: the queues of a large broker, or its definitions.
+const ANSWER_BYTES_MAX: u64 = 1 << 30;
+
+/// Where the API is, and who asks.
+#[derive(Clone, Debug)]
+pub struct ClientOptions {
+    /// `http://host:port`, without `/api`.
+    pub url: String,
+    /// User and password; without them only what needs no login answers.
+    pub credentials: Option<(String, String)>,
+    /// Longest time for a whole request; `None` waits as long as it takes.
+    pub timeout: Option<Duration>,
+    /// CA certificates, or the server's own certificate, in PEM; needed for `https`.
+    pub certificates: Vec<u8>,
+    /// Takes any certificate.
+    pub insecure: bool,
+}
+
+/// Why a request has no answer of use.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The options cannot be used.
+    #[error("{0}")]
+    Options(String),
+    /// Nobody answers, or the connection broke.
+    #[error("cannot reach {url}: {why}")]
+    Unreachable {
+        /// Where the request went.
+        url: String,
+        /// What the system says.
+        why: String,
+    },
+    /// It took too long.
+    #[error("the request to {url} timed out")]
+    TimedOut {
+        /// Where the request went.
+        url: String,
+    },
+    /// The API refused it.
+    #[error("{reason}")]
+    Refused {
+        /// HTTP status.
+        status: u16,
+        /// The word for the kind.
+        error: String,
+        /// The reason as text.
+        reason: String,
+    },
+    /// The answer is not what the API writes.
+    #[error("invalid response from {url}: {why}")]
+    Unreadable {
+        /// Where the request went.
+        url: String,
+        /// What is wrong with it.
+        why: String,
+    },
+}
+
+/// An answer that is no refusal.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Answered {
+    /// HTTP status.
+    pub status: u16,
+    /// The body; `null` when there is none.
+    pub json: Value,
+}
+
+/// A client of one broker.
+#[derive(Clone, Debug)]
+pub struct Client {
+    agent: Agent,
+    url: String,
+    authorization: Option<String>,
+    /// The port of a node on this machine whose operator key is to be sent.
+    operator_port: Option<u16>,
+    /// The path of that node's key file, once the node has named it.
+    key_file: OnceLock<Option<PathBuf>>,
+    /// What clients are told whose connections a request closes.
+    reason: Option<HeaderValue>,
+}
+
+fn basic(user: &str, password: &str) -> String {
+    let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
+    format!("Basic {encoded}")
+}
+
+impl Client {
+    /// Connects with the first request.
+    ///
+    /// # Errors
+    /// The address is no URL, or the certificates are none.
+    pub fn new(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::build(options, None)
+    }
+
+    /// Like [`Client::new`], and presents a certificate to the server. Both arguments are PEM.
+    ///
+    /// # Errors
+    /// As for [`Client::new`], or the certificate or key is invalid, or they do not match.
+    pub fn with_certificate(
+        options: ClientOptions,
+        chain: &[u8],
+        key: &[u8],
+    ) -> Result<Self, ClientError> {
+        Self::build(options, Some((chain, key)))
+    }
+
+    fn build(
+        options: ClientOptions,
+        identity: Option<(&[u8], &[u8])>,
+    ) -> Result<Self, ClientError> {
+        let certificate = identity.map(|(chain, key)| client_certificate(chain, key));
+        let certificate = certificate.transpose()?;
+        let url = options.url.trim_end_matches('/').to_owned();
+        if !(url.starts_with("http://") || url.starts_with("https://")) {
+            return Err(ClientError::Options(format!(
+                "invalid URL '{url}': it must begin with http:// or https://"
+            )));
+        }
+        // A proxy cannot reach this machine's loopback interface, and must not see its passwords.
+        let is_local = url.parse().is_ok_and(|url| is_this_machine(&url));
+        let proxy = Proxy::try_from_env().filter(|_| !is_local);
+        let config = Agent::config_builder()
+            .proxy(proxy)
+            .timeout_global(options.timeout)
+            .http_status_as_error(false)
+            .tls_config(tls(&options, certificate)?)
+            .user_agent(concat!("sluicemq-client/", env!("CARGO_PKG_VERSION")))
+            .build();
+        let agent = if url.starts_with("https://") && !options.insecure {
+            let tls = verifying_tls(&options.certificates, identity)
+                .map_err(|error| ClientError::Options(format!("invalid certificates: {error}")))?;
+            let connector =
+                ().chain(ConnectProxyConnector::default())
+                    .chain(TcpConnector::default())
+                    .chain(TlsConnector(Arc::new(tls)));
+            Agent::with_parts(config, connector, DefaultResolver::default())
+        } else {
+            config.new_agent()
+        };
+        let credentials = options.credentials;
+        let authorization = credentials.map(|(user, password)| basic(&user, &password));
+        Ok(Self {
+            agent,
+            url,
+            authorization,
+            operator_port: None,
+            key_file: OnceLock::new(),
+            reason: None,
+        })
+    }
+
+    /// Sends the node's operator key with every request, if the node runs on this machine and this
+    /// process may read the key. The requests then succeed even if the credentials are wrong.
+    #[must_use]
+    pub fn as_local_operator(mut self) -> Self {
+        let url = self.url.parse::<Uri>().ok();
+        // Another program may listen on the node's port at any other loopback address.
+        let url = url.filter(|url| matches!(url.host(), Some("127.0.0.1" | "localhost" | "[::1]")));
+        self.operator_port = url.map(|url| {
+            let is_https = url.scheme_str() == Some("https");
+            url.port_u16().unwrap_or(if is_https { 443 } else { 80 })
+        });
+        self
+    }
+
+    /// Logs in with these credentials alone, without the operator key.
+    #[must_use]
+    pub fn with_credentials(mut self, user: &str, password: &str) -> Self {
+        self.authorization = Some(basic(user, password));
+        self.operator_port = None;
+        self
+    }
+
+    /// Tells those whose connections it closes why, in one line.
+    #[must_use]
+    pub fn with_reason(mut self, reason: &str) -> Self {
+        let line = reason.replace(|letter: char| letter.is_ascii_control(), " ");
+        self.reason = HeaderValue::from_bytes(line.as_bytes()).ok();
+        self
+    }
+
+    /// Where it asks.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Asks for an object or a list; `path` begins with `/api`.
+    ///
+    /// # Errors
+    /// No answer, or a refusal.
+    pub fn get(&self, path: &str) -> Result<Value, ClientError> {
+        Ok(self.send("GET", path, None)?.json)
+    }
+
+    /// Asks for something of a known shape.
+    ///
+    /// # Errors
+    /// No answer, a refusal, or another shape.
+    pub fn get_as<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        serde_json::from_value(self.get(path)?).map_err(|error| ClientError::Unreadable {
+            url: self.address(path),
+            why: error.to_string(),
+        })
+    }
+
+    /// Puts an object; answers whether it did not exist before.
+    ///
+    /// # Errors
+    /// No answer, or a refusal.
+    pub fn put(&self, path: &str, body: &Value) -> Result<bool, ClientError> {
+        Ok(self.send("PUT", path, Some(body))?.status == 201)
+    }
+
+    /// Posts a request.
+    ///
+    /// # Errors
+    /// No answer, or a refusal.
+    pub fn post(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
+        Ok(self.send("POST", path, Some(body))?.json)
+    }
+
+    /// Deletes an object.
+    ///
+    /// # Errors
+    /// No answer, or a refusal; a missing object is one.
+    pub fn delete(&self, path: &str) -> Result<(), ClientError> {
+        self.send("DELETE", path, None).map(|_| ())
+    }
+
+    /// Deletes what the body names.
+    ///
+    /// # Errors
+    /// No answer, or a refusal; a missing object is one.
+    pub fn delete_with(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
+        Ok(self.send("DELETE", path, Some(body))?.json)
+    }
+
+    /// Asks whether all is well, of a path whose answer is no more than that.
+    ///
+    /// # Errors
+    /// No answer, or a refusal.
+    pub fn probe(&self, path: &str) -> Result<(), ClientError> {
+        self.respond("GET", path, None).map(|_| ())
+    }
+
+    /// Follows an answer that comes line by line for as long as it lasts.
+    ///
+    /// # Errors
+    /// No answer, or a refusal.
+    pub fn lines(
+        &self,
+        path: &str,
+    ) -> Result<impl Iterator<Item = io::Result<String>>, ClientError> {
+        let response = self.respond("GET", path, None)?;
+        let reader = response.into_body().into_reader();
+        Ok(BufReader::new(reader).lines())
+    }
+
+    /// Posts a request whose response is a file; returns its length and a reader for it.
+    ///
+    /// # Errors
+    /// No response, a refusal, or a response without a length.
+    pub fn download(&self, path: &str) -> Result<(u64, impl Read + use<>), ClientError> {
+        let body = self.respond("POST", path, None)?.into_body();
+        let bytes = body
+            .content_length()
+            .ok_or_else(|| ClientError::Unreadable {
+                url: self.address(path),
+                why: "it has no Content-Length".to_owned(),
+            })?;
+        Ok((bytes, body.into_reader()))
+    }
+
+    /// Sends a request of any method.
+    ///
+    /// # Errors
+    /// No answer, or a refusal.
+    pub fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Answered, ClientError> {
+        let response = self.respond(method, path, body)?;
+        let status = response.status().as_u16();
+        let bytes = self.read(path, response)?;
+        if bytes.is_empty() {
+            let json = Value::Null;
+            return Ok(Answered { status, json });
+        }
+        let json = serde_json::from_slice(&bytes).map_err(|error| ClientError::Unreadable {
+            url: self.address(path),
+            why: error.to_string(),
+        })?;
+        Ok(Answered { status, json })
+    }
+
+    fn respond(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<http::Response<Body>, ClientError> {
+        let operator_key = self.operator_key(path)?;
+        let sent = self.ask(method, path, body, operator_key)?;
+        if sent.status().is_success() {
+            return Ok(sent);
+        }
+        let status = sent.status().as_u16();
+        Err(refusal(status, &self.read(path, sent)?))
+    }
+
+    /// Returns the operator key, if there is one to send. The file is read for each request, since
+    /// the key changes when the node restarts. Errors name `path`, the request that the key is for.
+    fn operator_key(&self, path: &str) -> Result<Option<String>, ClientError> {
+        let Some(port) = self.operator_port else {
+            return Ok(None);
+        };
+        if self.key_file.get().is_none() {
+            let request = http::Request::get(self.address(&format!("/api{KEY_FILE_ROUTE}")));
+            let response = self.run(request.body(()), path)?;
+            if response.status().is_server_error() {
+                // The node is starting or stopping: ask again next time.
+                return Ok(None);
+            }
+            // RabbitMQ and earlier releases answer 404.
+            let location = serde_json::from_slice::<KeyFileLocation>(&self.read(path, response)?);
+            self.key_file
+                .get_or_init(|| location.ok().map(|location| location.path));
+        }
+        let key_file = self.key_file.get().and_then(Option::as_deref);
+        Ok(key_file.and_then(|file| read_operator_key(file, port)))
+    }
+
+    fn ask(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+        operator_key: Option<String>,
+    ) -> Result<http::Response<Body>, ClientError> {
+        let mut request = http::Request::builder()
+            .method(method)
+            .uri(self.address(path))
+            .header("accept", "application/json");
+        if let Some(authorization) = &self.authorization {
+            request = request.header("authorization", authorization);
+        }
+        if let Some(key) = operator_key {
+            request = request.header(OPERATOR_KEY_HEADER, key);
+        }
+        if let Some(reason) = &self.reason {
+            request = request.header(REASON_HEADER, reason);
+        }
+        match body {
+            // Without a length, the end of the empty body would be sent in a packet of its own.
+            None if matches!(method, "POST" | "PUT") => self.run(request.body(""), path),
+            None => self.run(request.body(()), path),
+            Some(body) => {
+                let request = request.header("content-type", "application/json");
+                self.run(request.body(body.to_string()), path)
+            }
+        }
+    }
+
+    fn run<B: ureq::AsSendBody>(
+        &self,
+        request: http::Result<http::Request<B>>,
+        path: &str,
+    ) -> Result<http::Response<Body>, ClientError> {
+        let request = request.map_err(|error| ClientError::Options(error.to_string()))?;
+        let request = match request.headers().contains_key(OPERATOR_KEY_HEADER) {
+            // A redirect would carry the key to another server.
+            true => self
+                .agent
+                .configure_request(request)
+                .max_redirects(0)
+                .build(),
+            false => request,
+        };
+        self.agent.run(request).map_err(|error| match error {
+            ureq::Error::Timeout(_) => ClientError::TimedOut {
+                url: self.address(path),
+            },
+            ureq::Error::Io(error) => self.unreachable(error.to_string()),
+            other => self.unreachable(other.to_string()),
+        })
+    }
+
+    fn read(&self, path: &str, response: http::Response<Body>) -> Result<Vec<u8>, ClientError> {
+        let mut bytes = Vec::new();
+        let reader = response.into_body().into_reader();
+        reader
+            .take(ANSWER_BYTES_MAX)
+            .read_to_end(&mut bytes)
+            .map_err(|error| ClientError::Unreadable {
+                url: self.address(path),
+                why: error.to_string(),
+            })?;
+        Ok(bytes)
+    }
+
+    fn address(&self, path: &str) -> String {
+        format!("{}{path}", self.url)
+    }
+
+    fn unreachable(&self, why: String) -> ClientError {
+        let url = self.url.clone();
+        ClientError::Unreachable { url, why }
+    }
+}
+
+/// Whether the URL names a loopback address, or the unspecified address that leads to one.
+fn is_this_machine(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().to_ascii_lowercase();
+    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
+        // rfc 6761, section 6.3
+        Err(_) => host.trim_end_matches('.').rsplit('.').next() == Some("localhost"),
+    }
+}
+
+fn client_certificate(chain: &[u8], key: &[u8]) -> Result<ClientCert, ClientError> {
+    fn invalid(part: &str, why: impl std::fmt::Display) -> ClientError {
+        ClientError::Options(format!("invalid client {part}: {why}"))
+    }
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
+    let chain = chain.map_err(|error| invalid("certificate", error))?;
+    if chain.is_empty() {
+        return Err(invalid("certificate", "expected a certificate in PEM"));
+    }
+    let certificates: Vec<Certificate<'static>> = chain
+        .iter()
+        .map(|der| Certificate::from_der(der.as_ref()).to_owned())
+        .collect();
+    let no_key = || invalid("key", "expected an unencrypted private key in PEM");
+    // ureq panics at the first request if rustls refuses the pair, so it is checked here.
+    let key_der = PrivateKeyDer::from_pem_slice(key).map_err(|_| no_key())?;
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    CertifiedKey::from_der(chain, key_der, &provider)
+        .map_err(|error| invalid("certificate or key", error))?;
+    let key = PrivateKey::from_pem(key).map_err(|_| no_key())?;
+    Ok(ClientCert::new_with_certs(&certificates, key))
+}
+
+fn tls(options: &ClientOptions, certificate: Option<ClientCert>) -> Result<TlsConfig, ClientError> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(provider)
+        .client_cert(certificate)
+        .disable_verification(options.insecure);
+    let mut certificates = Vec::new();
+    for item in ureq::tls::parse_pem(&options.certificates) {
+        match item {
+            Ok(ureq::tls::PemItem::Certificate(certificate)) => certificates.push(certificate),
+            Ok(_) => {}
+            Err(error) => return Err(ClientError::Options(error.to_string())),
+        }
+    }
+    if certificates.is_empty() && options.url.starts_with("https://") && !options.insecure {
+        let why = "no CA certificates to verify the server with; specify a CA certificate file";
+        return Err(ClientError::Options(why.to_owned()));
+    }
+    let certificates: Vec<Certificate<'static>> = certificates;
+    Ok(config
+        .root_certs(RootCerts::from(certificates.into_iter()))
+        .build())
+}
+
+/// Returns the configuration for a server that is verified. All arguments are PEM.
+fn verifying_tls(
+    trusted: &[u8],
+    identity: Option<(&[u8], &[u8])>,
+) -> Result<rustls::ClientConfig, Box<dyn std::error::Error>> {
+    let certificates = |pem: &[u8]| -> Result<Vec<CertificateDer<'static>>, _> {
+        CertificateDer::pem_slice_iter(pem).collect::<Result<_, rustls::pki_types::pem::Error>>()
+    };
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier = ServerVerifier::new(certificates(trusted)?, provider.clone())?;
+    let builder = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(match identity {
+        Some((chain, key)) => builder
+            .with_client_auth_cert(certificates(chain)?, PrivateKeyDer::from_pem_slice(key)?)?,
+        None => builder.with_no_client_auth(),
+    })
+}
+
+fn refusal(status: u16, body: &[u8]) -> ClientError {
+    let parsed: Result<ErrorBody, _> = serde_json::from_slice(body);
+    let (error, reason) = match parsed {
+        Ok(ErrorBody { error, reason }) => (
+            error,
+            match reason {
+                Value::String(text) => text,
+                other => other.to_string(),
+            },
+        ),
+        // Health checks answer with a status and a reason; some refusals with nothing.
+        Err(_) => {
+            let json: Value = serde_json::from_slice(body).unwrap_or_default();
+            let reason = json["reason"].as_str().or_else(|| one_line_of_text(body));
+            let reason = reason.map(str::to_owned);
+            let fallback = || {
+                http::StatusCode::from_u16(status)
+                    .map_or_else(|_| format!("status {status}"), |status| status.to_string())
+            };
+            (String::new(), reason.unwrap_or_else(fallback))
+        }
+    };
+    ClientError::Refused {
+        status,
+        error,
+        reason,
+    }
+}
+
+/// The reason that a probe gives in plain text, as opposed to a proxy's page of HTML.
+fn one_line_of_text(body: &[u8]) -> Option<&str> {
+    let line = str::from_utf8(body).ok()?.strip_suffix('\n')?;
+    let is_sentence = line.starts_with(char::is_alphabetic) && !line.contains(char::is_control);
+    is_sentence.then_some(line)
+}
+
+/// A path under `/api` of these segments, each percent-encoded.
+pub fn api_path<S: AsRef<str>>(segments: impl IntoIterator<Item = S>) -> String {
+    let mut path = String::from("/api");
+    for segment in segments {
+        path.push('/');
+        path.push_str(&encoded(segment.as_ref()));
+    }
+    path
+}
+
+/// Percent-encodes a segment of a path or a value of a query.
+// rfc 3986, section 2.3
+pub fn encoded(text: &str) -> String {
+    let mut encoded = String::with_capacity(text.len());
+    for octet in text.bytes() {
+        if octet.is_ascii_alphanumeric() || b"-._~".contains(&octet) {
+            encoded.push(char::from(octet));
+        } else {
+            encoded.push_str(&format!("%{octet:02X}"));
+        }
+    }
+    encoded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segments_are_encoded_one_by_one() {
+        assert_eq!(
+            api_path(["queues", "/", "a b/c"]),
+            "/api/queues/%2F/a%20b%2Fc"
+        );
+    }
+
+    #[test]
+    fn a_refusal_reads_as_its_reason_whatever_its_shape() {
+        let reason = |status, body: &str| refusal(status, body.as_bytes()).to_string();
+        assert_eq!(
+            reason(404, r#"{"error":"not_found","reason":"vhost_not_found"}"#),
+            "vhost_not_found"
+        );
+        assert_eq!(
+            reason(
+                400,
+                r#"{"error":"bad_request","reason":["not_boolean","x"]}"#
+            ),
+            r#"["not_boolean","x"]"#
+        );
+        assert_eq!(
+            reason(503, r#"{"status":"failed","reason":"alarms"}"#),
+            "alarms"
+        );
+        assert_eq!(reason(503, "it is drained\n"), "it is drained");
+        assert_eq!(reason(502, "<html>\n"), "502 Bad Gateway");
+        assert_eq!(reason(405, ""), "405 Method Not Allowed");
+    }
+
+    #[test]
+    fn every_form_of_a_loopback_address_is_recognised() {
+        let is_local = |host: &str| is_this_machine(&format!("http://{host}:1").parse().unwrap());
+        let local = [
+            "127.0.0.1",
+            "127.1.2.3",
+            "[::1]",
+            "[::ffff:127.0.0.1]",
+            "[::]",
+            "0.0.0.0",
+            "LocalHost",
+            "mq.localhost.",
+        ];
+        for host in local {
+            assert!(is_local(host), "{host}");
+        }
+        for host in ["192.0.2.1", "localhost.example", "notlocalhost"] {
+            assert!(!is_local(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn an_address_without_a_scheme_is_refused() {
+        let refused = Client::new(ClientOptions {
+            url: "localhost:15672".into(),
+            credentials: None,
+            timeout: None,
+            certificates: Vec::new(),
+            insecure: false,
+        });
+        assert!(matches!(refused, Err(ClientError::Options(_))));
+    }
+}

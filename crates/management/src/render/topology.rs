@@ -1,0 +1,443 @@
+//! Queues, exchanges, bindings and vhosts.
+
+use std::collections::{BTreeMap, HashMap};
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use broker::observe::{GroupView, QueueView, TrafficCounts, persistent};
+use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
+use broker_core::queue::QueueCounts;
+use broker_core::settings::QueueKind;
+use broker_core::{QueueName, UserName, VhostName};
+use management_api::{
+    Binding, Exchange, Queue, QueueCountsOnly, QueueFigures, Rate, Vhost, VhostMetadata,
+};
+use serde_json::{Value, json};
+
+use super::stats::{self, Histories};
+use super::{client, flow, incidents, strings, table};
+use crate::delayed_counts::DelayedCounts;
+use crate::paths;
+use crate::state::Api;
+use crate::statistics::{MESSAGES, READY, RECEIVED, SENT, UNACKED};
+use crate::time::{iso8601, now_ms};
+
+/// The author of exchanges that no user declared.
+// rabbitmq: ?INTERNAL_USER
+const INTERNAL_USER: &str = "rmq-internal";
+
+/// How much of a queue is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QueueDetail {
+    /// Without figures.
+    Static,
+    /// With the three counts and no other figure.
+    Totals,
+    /// As in lists.
+    Listed,
+    /// As in the detailed list.
+    Detailed,
+    /// As by itself, with its consumers.
+    Single,
+}
+
+/// Whether a queue can be used at this moment.
+// rabbitmq: a queue without a majority is in minority
+pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
+    let is_led = |group: GroupView| group.leader.is_some() && group.has_majority();
+    let group = match record.kind {
+        QueueKind::Quorum => api.broker().group_of(record.id),
+        QueueKind::Classic => None,
+    };
+    match group.map(is_led) {
+        Some(false) => "minority",
+        _ if api.broker().is_down(record) => "down",
+        _ if api.broker().queue_counts(record.id).is_some() => "running",
+        _ => "down",
+    }
+}
+
+/// Where the copies of a quorum queue are, and who leads it.
+fn place(api: &Api, record: &QueueRecord, shown: &mut Queue) {
+    let Some(group) = api.broker().group_of(record.id) else {
+        let node = api.node().to_owned();
+        shown.members = Some(vec![node.clone()]);
+        shown.online = Some(vec![node.clone()]);
+        shown.leader = Some(node);
+        return;
+    };
+    let names = |nodes: &[u64]| nodes.iter().map(|node| api.node_name(*node)).collect();
+    shown.members = Some(names(&group.members));
+    shown.online = Some(names(&group.online));
+    if let Some(leader) = group.leader.filter(|_| group.has_majority()) {
+        shown.node = api.node_name(leader);
+        shown.leader = Some(shown.node.clone());
+    }
+}
+
+/// A queue, `view` being what the broker says of it at this moment.
+pub(crate) fn queue(
+    api: &Api,
+    metadata: &Metadata,
+    record: &QueueRecord,
+    view: Option<&QueueView>,
+    detail: QueueDetail,
+    histories: Histories,
+) -> Queue {
+    let home = Some(record.home.0).filter(|home| *home != 0);
+    let node = home.map_or_else(|| api.node().to_owned(), |home| api.node_name(home));
+    let is_quorum = record.kind == QueueKind::Quorum;
+    let detailed = matches!(detail, QueueDetail::Detailed | QueueDetail::Single);
+    // rabbitmq: lists leave out policies that there are none of, but for those without figures
+    let names_policies = detailed || detail == QueueDetail::Static;
+    let mut shown = Queue {
+        name: record.name.to_string(),
+        vhost: record.vhost.to_string(),
+        kind: record.kind.name().to_owned(),
+        durable: record.durable,
+        auto_delete: record.auto_delete,
+        exclusive: record.exclusive_owner.is_some(),
+        arguments: table(&record.arguments),
+        node,
+        state: queue_state(api, record).to_owned(),
+        internal: Some(false),
+        internal_owner: Some(false),
+        policy: policy_name(record.policy.as_deref(), names_policies),
+        operator_policy: policy_name(record.operator_policy.as_deref(), names_policies),
+        effective_policy_definition: Some(effective_policy(metadata, record)),
+        ..Queue::default()
+    };
+    if is_quorum {
+        place(api, record, &mut shown);
+        shown.delivery_limit = Some(incidents::delivery_limit(record));
+        shown.delayed_retry = Some(incidents::delayed_retry(record));
+    }
+    let counts = view.map(|view| view.counts).unwrap_or_default();
+    match detail {
+        QueueDetail::Static => return shown,
+        QueueDetail::Totals => {
+            shown.totals = Some(QueueCountsOnly {
+                messages: counts.messages(),
+                messages_ready: counts.ready,
+                messages_unacknowledged: counts.unacked,
+            });
+            return shown;
+        }
+        QueueDetail::Listed | QueueDetail::Detailed | QueueDetail::Single => {}
+    }
+    let mut figures = figures(record, view, counts, detailed);
+    if record.kind == QueueKind::Classic {
+        let timestamp = api.broker().head_timestamp(record.id);
+        figures.head_message_timestamp = Some(json!(timestamp));
+    }
+    add_rates(api, record, view, &mut figures, histories);
+    if let Some(view) = view {
+        incidents::add(view, &mut figures);
+    }
+    shown.figures = Some(figures);
+    let flow = api.broker().queue_flow(record.id);
+    shown.flow = flow.as_ref().and_then(flow::queue_flow);
+    if let Some(owner) = record.exclusive_owner {
+        shown.owner_pid_details = api.broker().connection(owner).as_ref().map(client::owner);
+    }
+    if detail == QueueDetail::Single {
+        // Whoever may wait asks all nodes for them.
+        shown.consumer_details = Some(Vec::new());
+        shown.deliveries = Some(Vec::new());
+        shown.incoming = Some(Vec::new());
+    }
+    shown
+}
+
+fn policy_name(name: Option<&str>, detailed: bool) -> Option<Value> {
+    match (name, detailed) {
+        (Some(name), _) => Some(json!(name)),
+        (None, true) => Some(Value::Null),
+        (None, false) => None,
+    }
+}
+
+fn effective_policy(metadata: &Metadata, record: &QueueRecord) -> Value {
+    if record.policy.is_none() && record.operator_policy.is_none() {
+        return json!({});
+    }
+    let merged = metadata.queue_policy_definition(record);
+    let values: BTreeMap<_, _> = merged
+        .iter()
+        .map(|(key, (value, _))| (key, value))
+        .collect();
+    super::json(&values)
+}
+
+fn add_rates(
+    api: &Api,
+    record: &QueueRecord,
+    view: Option<&QueueView>,
+    figures: &mut QueueFigures,
+    histories: Histories,
+) {
+    let ends = api.broker().queue_ends(record.id);
+    let statistics = api.statistics().lock();
+    let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
+    figures.oldest_message_age_ms = since_ms.map(|since_ms| now_ms().saturating_sub(since_ms));
+    let series = statistics.queue(record.id);
+    figures.messages_details = stats::rate(series, MESSAGES, histories.lengths);
+    figures.messages_ready_details = stats::rate(series, READY, histories.lengths);
+    figures.messages_unacknowledged_details = stats::rate(series, UNACKED, histories.lengths);
+    let traffic = view.map(|view| view.traffic.into()).unwrap_or_default();
+    figures.idle_since = statistics.queue_idle_since_ms(record.id).map(iso8601);
+    figures.message_stats = stats::message_stats(&traffic, series, histories.messages);
+}
+
+fn figures(
+    record: &QueueRecord,
+    view: Option<&QueueView>,
+    counts: QueueCounts,
+    detailed: bool,
+) -> QueueFigures {
+    let is_quorum = record.kind == QueueKind::Quorum;
+    let (persistent_messages, persistent_bytes) = persistent(record, &counts);
+    let resident = view.map(|view| view.resident).unwrap_or_default();
+    let shown_tag = |tag: Option<&broker_core::ConsumerTag>| match (tag, detailed) {
+        (Some(tag), _) => Some(json!(tag.as_str())),
+        (None, true) => Some(Value::Null),
+        (None, false) => None,
+    };
+    let mut figures = QueueFigures {
+        messages: counts.messages(),
+        messages_ready: counts.ready,
+        messages_unacknowledged: counts.unacked,
+        message_bytes: counts.bytes(),
+        message_bytes_ready: counts.ready_bytes,
+        messages_persistent: persistent_messages,
+        message_bytes_persistent: persistent_bytes,
+        message_bytes_unacknowledged: counts.unacked_bytes,
+        messages_ram: resident.messages,
+        message_bytes_ram: resident.bytes,
+        consumers: counts.consumers,
+        consumer_capacity: consumer_capacity(counts),
+        consumer_utilisation: consumer_capacity(counts),
+        memory: view.map_or(0, |view| view.memory_bytes as u64),
+        single_active_consumer_tag: shown_tag(view.and_then(|view| view.active_consumer.as_ref())),
+        ..QueueFigures::default()
+    };
+    if is_quorum {
+        let by_priority = view
+            .map(|view| view.ready_by_priority.as_slice())
+            .unwrap_or_default();
+        figures.messages_active_priorities = Some(by_priority.len() as u64);
+        figures.messages_by_priority = Some(
+            by_priority
+                .iter()
+                .map(|(priority, ready)| (priority.to_string(), *ready))
+                .collect(),
+        );
+        figures.messages_ready_returned = Some(counts.returned);
+        figures.messages_delayed = Some(counts.delayed);
+        figures.messages_dlx = Some(counts.dead_lettering);
+        figures.message_bytes_dlx = Some(counts.dead_lettering_bytes);
+        return figures;
+    }
+    let exclusive = view.and_then(|view| view.exclusive_consumer.as_ref());
+    figures.exclusive_consumer_tag = shown_tag(exclusive);
+    figures.storage_version = Some(2);
+    figures.messages_ready_ram = Some(resident.ready);
+    figures.messages_unacknowledged_ram = Some(resident.unacked);
+    figures
+}
+
+/// Consumers that have taken all there is could take more.
+fn consumer_capacity(counts: QueueCounts) -> f64 {
+    if counts.consumers > 0 && counts.ready == 0 {
+        1.0
+    } else {
+        0.0
+    }
+}
+
+pub(crate) fn exchange(
+    api: &Api,
+    record: &ExchangeRecord,
+    delayed: &DelayedCounts,
+    histories: Histories,
+) -> Exchange {
+    let counts = api
+        .broker()
+        .exchange_traffic(&record.vhost, record.name.as_str());
+    let message_stats = counts.and_then(|counts| {
+        let statistics = api.statistics().lock();
+        let series = statistics.exchange(&record.vhost, &record.name);
+        stats::exchange_stats(counts, series, histories.messages)
+    });
+    let author = record.declared_by.as_ref();
+    Exchange {
+        name: record.name.to_string(),
+        vhost: record.vhost.to_string(),
+        kind: record.kind.name().to_owned(),
+        durable: record.durable,
+        auto_delete: record.auto_delete,
+        internal: record.internal,
+        arguments: table(&record.arguments),
+        user_who_performed_action: author.map_or(INTERNAL_USER, UserName::as_str).to_owned(),
+        policy: record.policy.as_deref().map(str::to_owned),
+        message_stats,
+        messages_delayed: delayed.of(api, record),
+        incoming: None,
+        outgoing: None,
+    }
+}
+
+pub(crate) fn binding(vhost: &VhostName, binding: &metadata::Binding) -> Binding {
+    Binding {
+        source: binding.source.to_string(),
+        vhost: vhost.to_string(),
+        destination: binding.destination.name().to_owned(),
+        destination_type: binding.destination.kind().to_string(),
+        routing_key: binding.key.to_string(),
+        arguments: table(&binding.arguments),
+        properties_key: properties_key(&binding.key, &binding.arguments),
+    }
+}
+
+/// The default exchange's own binding of a queue.
+pub(crate) fn implicit_binding(vhost: &VhostName, queue: &QueueName) -> Binding {
+    Binding {
+        source: String::new(),
+        vhost: vhost.to_string(),
+        destination: queue.to_string(),
+        destination_type: "queue".to_owned(),
+        routing_key: queue.to_string(),
+        arguments: json!({}),
+        properties_key: properties_key(queue.as_str(), &amqp::Table::default()),
+    }
+}
+
+/// A binding's name in paths: its key, and a short hash of the arguments if it has any.
+// rabbitmq: properties_key; opaque to clients but for `~`, which has neither
+pub(crate) fn properties_key(key: &str, arguments: &amqp::Table) -> String {
+    if arguments.is_empty() {
+        return if key.is_empty() {
+            "~".to_owned()
+        } else {
+            paths::form_encoded(key)
+        };
+    }
+    let mut encoded = Vec::new();
+    arguments.encode(&mut encoded);
+    let hash = BASE64_URL_SAFE_NO_PAD.encode(fnv1a(&encoded).to_be_bytes());
+    format!("{}~{hash}", paths::form_encoded(key))
+}
+
+/// Fowler, Noll and Vo's hash, 32 bits: the same in every run and release.
+fn fnv1a(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0x811c_9dc5, |hash, byte| {
+        (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
+    })
+}
+
+pub(crate) fn vhost(
+    api: &Api,
+    metadata: &Metadata,
+    vhost: &metadata::Vhost,
+    traffic: &TrafficCounts,
+    octets: &VhostOctets,
+    histories: Histories,
+) -> Vhost {
+    let record = vhost.record();
+    let default_kind = record
+        .default_queue_type
+        .unwrap_or(metadata.defaults().queue_kind);
+    let mut totals = QueueCounts::default();
+    for queue in vhost.queues() {
+        if let Some(counts) = api.broker().queue_counts(queue.id) {
+            totals.ready += counts.ready;
+            totals.unacked += counts.unacked;
+            totals.delayed += counts.delayed;
+            totals.dead_lettering += counts.dead_lettering;
+        }
+    }
+    let rate_alone = |rate| {
+        Some(Rate {
+            rate,
+            ..Rate::default()
+        })
+    };
+    let statistics = api.statistics().lock();
+    let series = statistics.vhost(vhost.name());
+    Vhost {
+        name: vhost.name().to_string(),
+        description: record.description.to_string(),
+        tags: strings(&record.tags),
+        default_queue_type: default_kind.name().to_owned(),
+        protected_from_deletion: record.protected_from_deletion,
+        metadata: VhostMetadata {
+            description: record.description.to_string(),
+            tags: strings(&record.tags),
+            default_queue_type: default_kind.name().to_owned(),
+            protected_from_deletion: record.protected_from_deletion,
+        },
+        tracing: record.tracing,
+        cluster_state: BTreeMap::from([(api.node().to_owned(), "running".to_owned())]),
+        messages: totals.messages(),
+        messages_details: stats::rate(series, MESSAGES, histories.lengths),
+        messages_ready: totals.ready,
+        messages_ready_details: stats::rate(series, READY, histories.lengths),
+        messages_unacknowledged: totals.unacked,
+        messages_unacknowledged_details: stats::rate(series, UNACKED, histories.lengths),
+        message_stats: stats::message_stats(traffic, series, histories.messages),
+        recv_oct: Some(octets.received),
+        recv_oct_details: rate_alone(octets.received_per_s),
+        send_oct: Some(octets.sent),
+        send_oct_details: rate_alone(octets.sent_per_s),
+    }
+}
+
+/// What went over the open connections to a vhost.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct VhostOctets {
+    received: u64,
+    received_per_s: f64,
+    sent: u64,
+    sent_per_s: f64,
+}
+
+/// The same for every vhost that somebody is connected to.
+pub(crate) fn octets_by_vhost(api: &Api) -> HashMap<VhostName, VhostOctets> {
+    let mut by_vhost: HashMap<VhostName, VhostOctets> = HashMap::new();
+    let connections = api.broker().connections();
+    let statistics = api.statistics().lock();
+    for view in connections {
+        let series = statistics.connection(view.id());
+        let octets = by_vhost.entry(view.vhost().clone()).or_default();
+        octets.received += view.received().0;
+        octets.received_per_s += stats::rate(series, RECEIVED, None).rate;
+        octets.sent += view.sent().octets;
+        octets.sent_per_s += stats::rate(series, SENT, None).rate;
+    }
+    by_vhost
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binding_without_key_and_arguments_is_a_tilde() {
+        assert_eq!(properties_key("", &amqp::Table::default()), "~");
+    }
+
+    #[test]
+    fn arguments_add_a_short_hash_that_depends_on_them() {
+        let with = |value: i64| {
+            let table: amqp::Table = [("a", amqp::Value::I64(value))].into_iter().collect();
+            properties_key("k", &table)
+        };
+        assert!(
+            with(1).starts_with("k~") && with(1).len() == 8,
+            "{}",
+            with(1)
+        );
+        assert_ne!(with(1), with(2));
+        assert_eq!(with(1), with(1));
+    }
+}

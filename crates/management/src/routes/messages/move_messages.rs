@@ -1,0 +1,352 @@
+//! Moving messages to another place, and sending dead letters back: a part of the queue a request.
+//!
+//! A message is held before it is published and settled after its target has confirmed it, so it
+//! is never lost, and is doubled only when the node dies in between. What no queue takes stays.
+//! So does what only some targets take; a repeated move goes to the others only.
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::Response;
+use broker::observe::{MessageState, QueuedMessage, Which};
+use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::permission::Operation;
+use broker_core::{QueueName, VhostName};
+use management_api::{MoveReport, MoveRequest, MoveSample, MoveTarget};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::filter::{LastDeath, matches};
+use super::forward::{Errand, Work};
+use crate::access::Caller;
+use crate::blocking::apart;
+use crate::body::Body;
+use crate::error::{ApiError, Result};
+use crate::internal_client::{Copy, InternalClient};
+use crate::list::ListQuery;
+use crate::methods::post;
+use crate::path_params::Path;
+use crate::routes::{POST, Paths, resource};
+use crate::state::Api;
+use crate::time::now_ms;
+
+pub(super) fn paths() -> Paths {
+    Paths::new()
+        .route(
+            "/queues/{vhost}/{queue}/move",
+            resource(POST, post(move_messages)),
+        )
+        .route(
+            "/queues/{vhost}/{queue}/redrive",
+            resource(POST, post(redrive)),
+        )
+}
+
+/// Messages looked at in one request.
+const EXAMINED_MAX: usize = 1_000;
+/// Bytes of messages that are read and moved together.
+const BATCH_BYTES: usize = 4 << 20;
+/// A message exists as it was read, as a copy, and on its way to its target.
+const BATCH_COPIES: usize = 3;
+/// Messages of a dry run that are shown.
+const SAMPLES_MAX: usize = 20;
+/// Longest time that a rate may stretch one request to.
+const PACE_MAX: Duration = Duration::from_secs(20);
+
+async fn move_messages(
+    caller: Caller,
+    path: Path<(String, String)>,
+    State(api): State<Api>,
+    body: Body,
+) -> Result<Response> {
+    let request = parsed(body)?;
+    if request.to.is_none() {
+        return Err(ApiError::missing(&["to"]));
+    }
+    Errand::new(caller, path, Work::Move(request.into()))
+        .run(api, ListQuery::default())
+        .await
+}
+
+async fn redrive(
+    caller: Caller,
+    path: Path<(String, String)>,
+    State(api): State<Api>,
+    body: Body,
+) -> Result<Response> {
+    Errand::new(caller, path, Work::Move(parsed(body)?.into()))
+        .run(api, ListQuery::default())
+        .await
+}
+
+fn parsed(body: Body) -> Result<MoveRequest> {
+    let request: MoveRequest = serde_json::from_value(body.0.into())
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
+    if let Some(MoveTarget {
+        queue, exchange, ..
+    }) = &request.to
+        && queue.is_some() == exchange.is_some()
+    {
+        return Err(ApiError::bad_request(
+            "'to' must name either a queue or an exchange",
+        ));
+    }
+    if request
+        .rate
+        .is_some_and(|rate| !(rate.is_finite() && rate > 0.0))
+    {
+        return Err(ApiError::bad_request(
+            "'rate' must be greater than 0 messages per second",
+        ));
+    }
+    Ok(request)
+}
+
+pub(super) async fn relocate(
+    caller: Caller,
+    record: Arc<QueueRecord>,
+    api: Api,
+    request: MoveRequest,
+) -> Result<Json<MoveReport>> {
+    let vhost = record.vhost.clone();
+    check_target(&api, &caller, &vhost, request.to.as_ref())?;
+    let part = Part {
+        api,
+        vhost,
+        record,
+        request,
+    };
+    // Whoever asked may hang up: what is held must be settled all the same.
+    let work = tokio::spawn(async move { part.run(&caller).await });
+    match work.await {
+        Ok(report) => Ok(Json(report?)),
+        Err(error) => Err(ApiError::Broken(format!(
+            "failed to move messages: {error}"
+        ))),
+    }
+}
+
+fn check_target(
+    api: &Api,
+    caller: &Caller,
+    vhost: &VhostName,
+    to: Option<&MoveTarget>,
+) -> Result<()> {
+    let metadata = api.broker().metadata();
+    let Some(to) = to else {
+        return Ok(());
+    };
+    let exchange = to.exchange.as_deref().unwrap_or_default();
+    caller.permit(&metadata, vhost, &Operation::Publish { exchange })?;
+    let vhost = metadata.vhost(vhost)?;
+    match (&to.queue, &to.exchange) {
+        (Some(queue), _) if vhost.queue(queue).is_none() => {
+            Err(ApiError::NotFound("queue_not_found".into()))
+        }
+        (_, Some(exchange)) if vhost.exchange(exchange).is_none() => {
+            Err(ApiError::NotFound("exchange_not_found".into()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// One part of the work.
+struct Part {
+    api: Api,
+    vhost: VhostName,
+    record: Arc<QueueRecord>,
+    request: MoveRequest,
+}
+
+/// A message that is to move.
+struct Chosen {
+    entry: u64,
+    death: Option<LastDeath>,
+    copy: Copy,
+}
+
+impl Part {
+    /// Moves the next messages, in batches that are bounded by bytes.
+    async fn run(self, caller: &Caller) -> Result<MoveReport> {
+        let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
+        let request = &part.request;
+        let first = request.after.map_or(0, |after| after.saturating_add(1));
+        // A pace is kept by parts that take no longer than a request may.
+        let paced = request.rate.map_or(EXAMINED_MAX, |rate| {
+            (rate * PACE_MAX.as_secs_f64()).ceil() as usize
+        });
+        let count = EXAMINED_MAX.min(paced.max(1));
+        let (api, queue) = (part.api.clone(), part.record.id);
+        let listed = apart(move || {
+            Ok(api
+                .broker()
+                .list_messages(queue, Which::All, first, 0, count))
+        });
+        let mut listed = VecDeque::from(listed.await?);
+        let listed_count = listed.len();
+        let mut report = MoveReport {
+            dry_run: request.dry_run,
+            ..MoveReport::default()
+        };
+        let limit = request.limit.unwrap_or(u64::MAX);
+        while !listed.is_empty() && report.matched < limit && begun.elapsed() < PACE_MAX {
+            let (batch, bytes) = next_batch(&mut listed);
+            let memory = part.api.memory().reservation();
+            memory.resize(BATCH_COPIES * bytes).await?;
+            let looking = part.clone();
+            let (updated, chosen) = apart(move || Ok(looking.choose(batch, report))).await?;
+            report = updated;
+            if request.dry_run {
+                let room = SAMPLES_MAX - report.samples.len();
+                report.samples.extend(chosen.iter().take(room).map(sample));
+            } else if !chosen.is_empty() {
+                let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost)?;
+                let outcome = move_chosen(&mut client, queue, &chosen).await;
+                client.close().await;
+                let (moved, refused) = outcome?;
+                report.moved += moved;
+                report.refused += refused;
+            }
+        }
+        report.more = listed_count == count || report.examined < listed_count as u64;
+        if let Some(rate) = request.rate {
+            let seconds = (report.moved as f64 / rate).min(PACE_MAX.as_secs_f64());
+            tokio::time::sleep_until(begun + Duration::from_secs_f64(seconds)).await;
+        }
+        Ok(report)
+    }
+
+    /// Reads a batch and picks the messages that the filter leaves.
+    fn choose(
+        &self,
+        batch: Vec<QueuedMessage>,
+        mut report: MoveReport,
+    ) -> (MoveReport, Vec<Chosen>) {
+        let (limit, now_ms) = (self.request.limit.unwrap_or(u64::MAX), now_ms());
+        let mut chosen = Vec::new();
+        for message in batch {
+            if report.matched >= limit {
+                break;
+            }
+            report.examined += 1;
+            report.last_entry = Some(message.entry);
+            if !matches!(message.state, MessageState::Ready) {
+                continue;
+            }
+            let message = self.api.broker().load_message(self.record.id, message);
+            if let Some(one) = self.chosen(&message, now_ms) {
+                report.matched += 1;
+                chosen.push(one);
+            }
+        }
+        (report, chosen)
+    }
+
+    fn chosen(&self, message: &QueuedMessage, now_ms: u64) -> Option<Chosen> {
+        message.with_view(|view| {
+            let properties = amqp::Properties::trusted(view.properties);
+            let death = LastDeath::of(&properties);
+            if !matches(&self.request.filter, &properties, death.as_ref(), now_ms) {
+                return None;
+            }
+            let (exchange, routing_key) = match &self.request.to {
+                Some(to) => target(to, &view.routing_key.bytes()),
+                None => self.origin(death.as_ref()?, view.routing_key),
+            };
+            Some(Chosen {
+                entry: message.entry,
+                death,
+                copy: Copy {
+                    exchange,
+                    routing_key,
+                    properties: view.properties.to_vec(),
+                    body: view.body.to_vec(),
+                },
+            })
+        })?
+    }
+
+    /// Where a dead letter came from: the queue that it died in, and only that one; when it is
+    /// gone, the exchange it was published to.
+    fn origin(&self, death: &LastDeath, own_key: broker::RoutingKey<'_>) -> (String, Vec<u8>) {
+        let metadata = self.api.broker().metadata();
+        let vhost = metadata.vhost(&self.vhost);
+        let is_there = vhost.is_ok_and(|vhost| vhost.queue(&death.queue).is_some());
+        let queue = QueueName::new(&death.queue);
+        match is_there && queue != self.record.name {
+            true => (String::new(), death.queue.clone().into_bytes()),
+            false => (
+                death.exchange.clone(),
+                own_key.bytes_of_last_death(&death.routing_key).into_owned(),
+            ),
+        }
+    }
+}
+
+/// Takes messages up to [`BATCH_BYTES`], and at least one. Returns them with their size.
+fn next_batch(listed: &mut VecDeque<QueuedMessage>) -> (Vec<QueuedMessage>, usize) {
+    /// Classic queues do not count properties in a message's size.
+    const PROPERTY_BYTES: usize = 8 << 10;
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while let Some(message) =
+        listed.pop_front_if(|next| bytes == 0 || bytes + next.bytes as usize <= BATCH_BYTES)
+    {
+        bytes += message.bytes as usize + PROPERTY_BYTES;
+        batch.push(message);
+    }
+    (batch, bytes)
+}
+
+fn target(to: &MoveTarget, own_key: &[u8]) -> (String, Vec<u8>) {
+    match (&to.queue, &to.exchange) {
+        (Some(queue), _) => (String::new(), queue.clone().into_bytes()),
+        (None, exchange) => {
+            let key = to.routing_key.as_deref().map_or(own_key, str::as_bytes);
+            (exchange.clone().unwrap_or_default(), key.to_owned())
+        }
+    }
+}
+
+fn sample(chosen: &Chosen) -> MoveSample {
+    let death = chosen.death.as_ref();
+    MoveSample {
+        entry: chosen.entry,
+        reason: death.map(|death| death.reason.clone()),
+        died_in: death.map(|death| death.queue.clone()),
+        to_exchange: chosen.copy.exchange.clone(),
+        to_routing_key: crate::render::text(&chosen.copy.routing_key),
+    }
+}
+
+/// Answers how many were moved, and how many stay since nobody took them.
+async fn move_chosen(
+    client: &mut InternalClient,
+    queue: QueueId,
+    chosen: &[Chosen],
+) -> Result<(u64, u64)> {
+    let entries: Vec<u64> = chosen.iter().map(|chosen| chosen.entry).collect();
+    let held = client.channel().hold_chosen(queue, &entries);
+    // What a consumer got meanwhile is its own.
+    let ours: Vec<&Chosen> = chosen
+        .iter()
+        .filter(|chosen| held.binary_search(&chosen.entry).is_ok())
+        .collect();
+    let copies: Vec<(u64, &Copy)> = ours
+        .iter()
+        .map(|chosen| (chosen.entry, &chosen.copy))
+        .collect();
+    let taken = client.move_all(queue, &copies).await?;
+    let mut moved = Vec::new();
+    let mut refused = Vec::new();
+    for (chosen, taken) in ours.iter().zip(taken) {
+        match taken {
+            true => moved.push(chosen.entry),
+            false => refused.push(chosen.entry),
+        }
+    }
+    let channel = client.channel();
+    channel.settle_chosen(queue, &moved, true);
+    channel.settle_chosen(queue, &refused, false);
+    channel.end_turn();
+    Ok((moved.len() as u64, refused.len() as u64))
+}

@@ -1,0 +1,85 @@
+//! Classic queues go with their node, and durable ones come back with it, as clients of other nodes see it.
+
+use std::thread;
+
+use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, expect_soon};
+
+use crate::local_cluster::Trio;
+
+#[test]
+fn what_is_confirmed_while_the_node_of_a_queue_starts_is_in_the_queue() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::durable("q"));
+    let (publisher, mut confirmed) = (trio.channel(2), 0);
+    publisher.confirm_select();
+    let message = Publication::to_queue("q", "m").with(Properties::persistent());
+    for _ in 0..3 {
+        trio.kill(1);
+        thread::scope(|scope| {
+            let starting = scope.spawn(|| trio.restart(&[1]));
+            while !starting.is_finished() {
+                confirmed += u64::from(publisher.publish_confirmed(&message));
+            }
+        });
+        let ready = trio.channel(1).ready("q");
+        assert!(ready >= confirmed, "{ready} of {confirmed} are there");
+    }
+}
+
+#[test]
+fn a_queue_of_another_node_takes_its_capacity_and_the_message_that_tips_it() {
+    let trio = Trio::start();
+    trio.channel(1)
+        .declare(&QueueSpec::durable("q").argument("x-capacity-messages", 10));
+    let publisher = trio.channel(2);
+    (0..11).for_each(|_| publisher.put_all("q", ["m"]));
+    assert_eq!(publisher.ready("q"), 11);
+}
+
+#[test]
+fn a_publisher_goes_on_when_its_full_queue_is_emptied_after_a_restart() {
+    let mut trio = Trio::start();
+    trio.channel(1)
+        .declare(&QueueSpec::durable("q").argument("x-capacity-messages", 1));
+    let publisher = trio.channel(2);
+    publisher.put_all("q", ["a", "b"]);
+    trio.stop_and_start(1);
+    trio.channel(1).purge("q");
+    expect_soon("a confirm", &true, || {
+        publisher.publish_confirmed(&Publication::to_queue("q", "c"))
+    });
+}
+
+#[test]
+fn the_exclusive_queue_of_a_dead_node_does_not_spoil_publishes_for_good() {
+    let mut trio = Trio::start();
+    let (subscriber, publisher) = (trio.channel(1), trio.channel(2));
+    let own = subscriber.declare(&QueueSpec::durable("").exclusive()).name;
+    subscriber.bind(&own, "amq.fanout", "");
+    trio.kill(1);
+    expect_soon("a confirm", &true, || {
+        publisher.publish_confirmed(&Publication::new("amq.fanout", "", "m"))
+    });
+}
+
+#[test]
+fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
+    let trio = Trio::start();
+    let source = QueueSpec::quorum("source")
+        .argument("x-dead-letter-exchange", "")
+        .argument("x-dead-letter-routing-key", "target")
+        .argument("x-dead-letter-strategy", "at-least-once");
+    trio.channel(1).declare(&source);
+    let leader = trio.leader("source", 1);
+    let (channel, [home, _]) = (trio.channel(leader), crate::local_cluster::others(leader));
+    trio.channel(home).declare(&QueueSpec::durable("target"));
+    trio.node(home).pause();
+    trio.expect_missed(leader);
+    channel.put("source", "m");
+    channel.discard(&channel.get_soon("source"));
+    channel.sync();
+    trio.node(home).resume();
+    let consumer = trio.channel(home);
+    consumer.consume(&ConsumerSpec::of("target"));
+    assert_eq!(consumer.expect_texts(1), ["m"]);
+}

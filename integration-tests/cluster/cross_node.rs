@@ -1,0 +1,126 @@
+//! What clients of one node are promised holds where the other end is a client of another.
+
+use integration_tests::{
+    Connection, ConsumerSpec, Properties, Publication, QueueSpec, Value, expect_soon,
+};
+use serde_json::json;
+
+use crate::local_cluster::{NODES, Trio, name_of};
+
+#[test]
+fn a_direct_reply_finds_its_requester_on_any_node() {
+    let trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("questions"));
+    for (asking, answering) in [(1, 2), (2, 3), (3, 1), (2, 2)] {
+        let (requester, responder) = (trio.channel(asking), trio.channel(answering));
+        requester.consume(&ConsumerSpec::of("amq.rabbitmq.reply-to").no_ack());
+        let properties = Properties {
+            reply_to: Some("amq.rabbitmq.reply-to".to_owned()),
+            ..Properties::default()
+        };
+        requester.publish(&Publication::to_queue("questions", "?").with(properties));
+        let question = responder.get_soon("questions");
+        responder.ack(&question);
+        let reply_to = question.properties.reply_to.expect("It is filled in.");
+        responder.publish(&Publication::to_queue(&reply_to, "!"));
+        assert_eq!(requester.expect_delivery().text(), "!");
+    }
+}
+
+#[test]
+fn a_direct_reply_by_copy_or_dead_letter_finds_its_requester_on_another_node() {
+    let trio = Trio::start();
+    let (requester, responder) = (trio.channel(1), trio.channel(2));
+    responder.declare(&QueueSpec::quorum("questions"));
+    requester.consume(&ConsumerSpec::of("amq.rabbitmq.reply-to").no_ack());
+    let properties = Properties {
+        reply_to: Some("amq.rabbitmq.reply-to".to_owned()),
+        ..Properties::default()
+    };
+    requester.publish(&Publication::to_queue("questions", "?").with(properties));
+    let question = responder.get_soon("questions");
+    let address = question.properties.reply_to.expect("It is filled in.");
+    let wait = QueueSpec::durable("wait")
+        .argument("x-dead-letter-exchange", "")
+        .argument("x-dead-letter-routing-key", &address);
+    trio.channel(3).declare(&wait);
+
+    let blind_copy = Properties::default().header("BCC", vec![Value::from(&address)]);
+    assert!(responder.publish_confirmed(&Publication::to_queue("wait", "!").with(blind_copy)));
+    let copy = requester.expect_delivery();
+    assert_eq!(
+        (copy.routing_key.as_str(), copy.properties.get("BCC")),
+        ("wait", None)
+    );
+
+    responder.discard(&responder.get_soon("wait"));
+    let letter = requester.expect_delivery();
+    assert_eq!(
+        (letter.text().as_str(), &letter.routing_key),
+        ("!", &address)
+    );
+}
+
+#[test]
+fn a_binary_routing_key_is_unchanged_through_every_node() {
+    let trio = Trio::start();
+    let classic = QueueSpec::durable("classic").argument("x-queue-master-locator", "client-local");
+    for spec in [classic, QueueSpec::quorum("quorum")] {
+        let channel = trio.channel(1);
+        channel.bind(&channel.declare(&spec).name, "amq.fanout", "");
+    }
+    for node in 1..=NODES {
+        let (publisher, reader) = (trio.channel(node), trio.channel(node % NODES + 1));
+        for key in [&[0xFF; 255][..], "\u{F7E9}".as_bytes()] {
+            publisher.publish_with_key(&Publication::new("amq.fanout", "", "m"), key);
+            for queue in ["classic", "quorum"] {
+                assert_eq!(reader.take_key(queue), key, "{queue} through node {node}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
+    let trio = Trio::start();
+    let publisher = trio.channel(1);
+    let spec = QueueSpec::quorum("sac").argument("x-single-active-consumer", true);
+
+    publisher.declare(&spec);
+    let consumers: Vec<_> = (1..=NODES).map(|node| trio.channel(node)).collect();
+    for consumer in &consumers {
+        consumer.consume(&ConsumerSpec::of("sac"));
+    }
+    publisher.put("sac", "1");
+    let first = consumers[0].expect_delivery();
+    let next = trio.leader("sac", 1) % NODES + 1;
+    trio.move_leader("sac", next, 1);
+    publisher.put("sac", "2");
+    assert_eq!(consumers[0].expect_delivery().text(), "2");
+    consumers[0].ack(&first);
+}
+
+#[test]
+fn an_alarm_of_one_node_holds_the_publishers_of_all() {
+    let trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let limits = format!("/api/nodes/{}/alarm-limits", name_of(1));
+    let raise = |raised: bool| {
+        let body = json!({"disk_alarm": raised});
+        trio.http(1).ok("PUT", &limits, Some(&body));
+    };
+    raise(true);
+    let check = || {
+        let http = trio.http(3);
+        http.send("GET", "/api/health/checks/alarms", None).status
+    };
+    expect_soon("the check of another node", &503, check);
+    let connection = Connection::open(trio.node(3).address());
+    let publisher = connection.channel(1);
+    publisher.confirm_select();
+    publisher.publish(&Publication::to_queue("q", "waits"));
+    assert_eq!(publisher.ready("q"), 0);
+    raise(false);
+    assert_eq!(publisher.outcomes(), [(1, true)]);
+    expect_soon("the check of another node", &200, check);
+}

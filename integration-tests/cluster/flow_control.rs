@@ -1,0 +1,126 @@
+//! A queue with a capacity holds the publishers of every node, wherever it lives, and only them.
+
+use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec, expect_soon};
+
+use serde_json::json;
+
+use crate::local_cluster::{NODES, Trio};
+
+const CAPACITY: u64 = 10;
+const PUBLISHED: u64 = 60;
+
+#[test]
+fn a_queue_of_one_node_holds_publishers_of_the_others() {
+    holds_on_every_node(&Trio::start(), true);
+}
+
+#[test]
+fn a_quorum_queue_holds_publishers_of_nodes_that_are_no_members() {
+    holds_on_every_node(&Trio::of_nodes(NODES, &["cluster.group_size=1"]), false);
+}
+
+fn holds_on_every_node(trio: &Trio, are_all_members: bool) {
+    let home = trio.channel(1);
+    for (kind, spec) in [
+        ("classic", QueueSpec::durable("classic")),
+        ("quorum", QueueSpec::quorum("quorum")),
+    ] {
+        home.declare(&spec.argument("x-capacity-messages", CAPACITY as i32));
+        for node in 1..=NODES {
+            if kind == "quorum" && are_all_members {
+                // Each member holds by its own copy, which must know the end of what was there before.
+                trio.expect_equal_members(std::iter::once(kind.to_owned()));
+            }
+            let publisher = trio.channel(node);
+            publisher.confirm_select();
+            for number in 0..PUBLISHED {
+                publisher.publish(&Publication::to_queue(kind, format!("{number}")));
+            }
+            // All have been looked at when this is answered.
+            publisher.sync();
+            // The message that tips it comes in; a node that has not heard yet of the last one's end counts it.
+            let is_held = || (CAPACITY..=CAPACITY + 1).contains(&home.ready(kind));
+            expect_soon(
+                &format!("{kind} is full through node {node}"),
+                &true,
+                is_held,
+            );
+            publisher.expect_no_delivery();
+            assert!(is_held(), "{kind} takes more through node {node}");
+            let consumer = home.consume(&ConsumerSpec::of(kind).no_ack());
+            let texts: Vec<String> = (0..PUBLISHED).map(|number| number.to_string()).collect();
+            assert_eq!(
+                home.expect_texts(PUBLISHED as usize),
+                texts,
+                "{kind} through node {node}"
+            );
+            home.cancel(&consumer);
+        }
+    }
+}
+
+#[test]
+fn a_message_that_waits_for_one_queue_reaches_another_on_its_own_node() {
+    let trio = Trio::start();
+    let home = trio.channel(1);
+    home.declare(&QueueSpec::durable("elsewhere"));
+    home.declare(&QueueSpec::quorum("limited").argument("x-capacity-messages", 1));
+    home.declare_exchange(&ExchangeSpec::transient("both", "fanout"));
+    for queue in ["elsewhere", "limited"] {
+        home.bind(queue, "both", "");
+    }
+    let publisher = trio.channel(2);
+    for text in ["a", "b", "c"] {
+        publisher.publish(&Publication::new("both", "", text));
+    }
+    home.consume(&ConsumerSpec::of("elsewhere"));
+    assert_eq!(home.expect_texts(3), ["a", "b", "c"]);
+}
+
+/// What a queue holds and who consumes is known where it is led, and told everywhere.
+#[test]
+fn every_node_tells_the_same_of_a_queue() {
+    let trio = Trio::start();
+    let channel = trio.channel(1);
+    for spec in [QueueSpec::durable("classic"), QueueSpec::quorum("quorum")] {
+        channel.declare(&spec);
+    }
+    channel.prefetch(1);
+    for queue in ["classic", "quorum"] {
+        for text in ["a", "b", "c"] {
+            assert!(channel.publish_confirmed(&Publication::to_queue(queue, text)));
+        }
+        channel.consume(&ConsumerSpec::of(queue));
+    }
+    channel.expect_deliveries(2);
+    for node in 1..=NODES {
+        let http = trio.http(node);
+        for queue in ["classic", "quorum"] {
+            let path = format!("/api/queues/%2F/{queue}");
+            let said = || {
+                let said = http.ok("GET", &path, None);
+                let figures = ["messages_ready", "messages_unacknowledged", "consumers"];
+                figures.map(|figure| said[figure].as_u64())
+            };
+            let wanted = [Some(2), Some(1), Some(1)];
+            expect_soon(&format!("{queue} as node {node} tells it"), &wanted, said);
+        }
+    }
+}
+
+#[test]
+fn a_classic_queue_that_an_operator_declares_is_one_queue() {
+    let mut trio = Trio::start();
+    let path = "/api/queues/%2F/by-hand";
+    trio.http(2)
+        .ok("PUT", path, Some(&json!({"durable": true})));
+    let publisher = trio.channel(3);
+    assert!(publisher.publish_confirmed(&Publication::to_queue("by-hand", "m")));
+    for node in 1..=NODES {
+        trio.channel(node).expect_ready("by-hand", 1);
+    }
+    trio.kill(2);
+    let http = trio.http(1);
+    let state = || http.ok("GET", path, None)["state"].clone();
+    expect_soon("the state", &json!("down"), state);
+}

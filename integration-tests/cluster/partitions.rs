@@ -1,0 +1,55 @@
+//! What clients are promised while nodes do not hear each other, or did not for a while.
+
+use std::thread::sleep;
+
+use integration_tests::{Publication, QueueSpec, expect_soon};
+
+use crate::host::Machines;
+use crate::local_cluster::Trio;
+use crate::scenario::FAULT;
+
+#[test]
+fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
+    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+        return;
+    };
+    let (here, there) = (trio.channel(1), trio.channel(2));
+    here.declare(&QueueSpec::durable("here"));
+    there.declare(&QueueSpec::durable("there"));
+    here.confirm_select();
+    there.confirm_select();
+    trio.net().part(1, 2);
+    // It takes a while until they notice, and messages that were under way meanwhile are refused.
+    for (channel, queue) in [(&here, "there"), (&there, "here")] {
+        let message = Publication::to_queue(queue, "!");
+        let publish = || channel.publish_confirmed(&message);
+        expect_soon(&format!("a confirm for {queue}"), &true, publish);
+        assert_eq!(channel.get_soon(queue).text(), "!");
+    }
+    trio.net().heal();
+    sleep(FAULT);
+    for (channel, queue) in [(&here, "there"), (&there, "here")] {
+        let publish = || channel.publish_confirmed(&Publication::to_queue(queue, "?"));
+        expect_soon(&format!("a confirm for {queue}"), &true, publish);
+    }
+}
+
+#[test]
+fn a_node_that_stood_still_drops_no_message_whose_queue_it_has_not_heard_of() {
+    let trio = Trio::start();
+    let (declaring, publishing) = (trio.channel(1), trio.channel(3));
+    publishing.confirm_select();
+    for turn in 0..4 {
+        let queue = format!("new-{turn}");
+        trio.node(3).pause();
+        declaring.declare(&QueueSpec::quorum(&queue));
+        publishing.publish(&Publication::to_queue(&queue, "early"));
+        trio.node(3).resume();
+        let confirmed = publishing.outcomes().iter().all(|(_, taken)| *taken);
+        // Refused or stored; never taken and dropped.
+        let stored = u64::from(confirmed);
+        expect_soon("messages", &stored, || declaring.ready(&queue));
+        let publish = || publishing.publish_confirmed(&Publication::to_queue(&queue, "late"));
+        expect_soon("a confirm", &true, publish);
+    }
+}

@@ -1,0 +1,62 @@
+//! A leader that stands still and goes on: before anybody else wants to lead, or when somebody does already.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
+
+use crate::local_cluster::{NODES, Trio, others};
+
+/// Longer than a leader decides without an answer of the others, shorter than they wait for it.
+const STANDSTILL: Duration = Duration::from_millis(900);
+const TURNS: usize = 3;
+
+#[test]
+fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
+    let trio = Trio::start();
+    let publisher = trio.channel(1);
+    publisher.declare(&QueueSpec::quorum("q"));
+    publisher.confirm_select();
+    let consumers: Vec<Channel> = (1..=NODES).map(|node| trio.channel(node)).collect();
+    for consumer in &consumers {
+        consumer.prefetch(1);
+        consumer.consume(&ConsumerSpec::of("q"));
+    }
+    let leader = trio.node(trio.leader("q", 1));
+    for _ in 0..TURNS {
+        leader.pause();
+        sleep(STANDSTILL);
+        leader.resume();
+        for _ in &consumers {
+            // A nack is the honest answer of a leader that may be none any more.
+            while !publisher.publish_confirmed(&Publication::to_queue("q", b"m")) {}
+        }
+        // Each has room for one: nobody's share can go to another.
+        let deliveries: Vec<_> = consumers.iter().map(Channel::expect_delivery).collect();
+        for (consumer, delivery) in consumers.iter().zip(&deliveries) {
+            consumer.ack(delivery);
+        }
+    }
+}
+
+#[test]
+fn a_leader_that_was_replaced_unawares_hands_out_nothing_that_is_acknowledged_meanwhile() {
+    let trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = trio.leader("q", 1);
+    let (own, other) = (trio.channel(leader), trio.channel(others(leader)[0]));
+    own.put_all("q", ["first", "second"]);
+    own.prefetch(1);
+    own.consume(&ConsumerSpec::of("q"));
+    let first = own.expect_delivery();
+    trio.node(leader).pause();
+    // It is read at once when the leader goes on, and makes room for the next.
+    own.ack(&first);
+    other.consume(&ConsumerSpec::of("q"));
+    let taken = other.expect_deliveries(2);
+    taken.iter().for_each(|delivery| other.ack(delivery));
+    other.close();
+    trio.node(leader).resume();
+    trio.channel(others(leader)[0]).put("q", "third");
+    assert_eq!(own.expect_texts(1), ["third"]);
+}

@@ -1,0 +1,105 @@
+//! Clients of a node that does not lead their queue, where the link in between could make a difference. Most of that is
+//! tried by the conformance tests, which run through such a node as well.
+
+use integration_tests::request::queue_delete_if_empty;
+use integration_tests::wire::Method;
+use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
+use serde_json::json;
+
+use crate::local_cluster::{Trio, others};
+
+/// A channel on the leader of a new queue, and one on a follower.
+fn at_both(trio: &Trio, queue: &str) -> (Channel, Channel) {
+    trio.channel(1).declare(&QueueSpec::quorum(queue));
+    let leader = trio.leader(queue, 1);
+    (trio.channel(leader), trio.channel(others(leader)[0]))
+}
+
+#[test]
+fn what_is_on_the_link_when_a_consumer_is_cancelled_is_not_lost() {
+    const MESSAGES: u64 = 5_000;
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    leading.publish_at_once(&vec![
+        Publication::to_queue("q", [0; 1_000]);
+        MESSAGES as usize
+    ]);
+    leading.expect_ready("q", MESSAGES);
+    let tag = following.consume(&ConsumerSpec::of("q").no_ack());
+    following.cancel(&tag);
+    following.expect_deliveries((MESSAGES - following.ready("q")) as usize);
+}
+
+#[test]
+fn nothing_is_confirmed_into_a_queue_that_another_node_deletes_for_being_empty() {
+    let trio = Trio::start();
+    for round in 0..30 {
+        let queue = format!("q{round}");
+        let (leading, following) = (trio.channel(1), trio.channel(2));
+        // It confirms faster than anything is committed.
+        leading.declare(&QueueSpec::durable(&queue));
+        leading.confirm_select();
+        following.send(&queue_delete_if_empty(&queue));
+        // Ever later, so that some come between the look and the deletion.
+        (0..round % 6).for_each(|_| leading.sync());
+        let is_confirmed =
+            leading.publish_confirmed(&Publication::to_queue(&queue, "m").mandatory());
+        let deleted = following.connection().wait_within(
+            1,
+            &["queue.delete-ok"],
+            integration_tests::connection::PATIENCE,
+        );
+        if is_confirmed && deleted.is_ok() {
+            leading.expect_return();
+        }
+    }
+}
+
+#[test]
+fn the_tag_of_a_consumer_whose_queue_was_deleted_is_free_on_any_node() {
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    for _ in 0..2 {
+        leading.declare(&QueueSpec::quorum("q"));
+        let tags =
+            [&leading, &following].map(|channel| channel.consume(&ConsumerSpec::of("q").tag("t")));
+        leading.delete("q");
+        assert_eq!([&leading, &following].map(Channel::expect_cancel), tags);
+    }
+}
+
+#[test]
+fn an_ack_in_an_open_transaction_outlives_the_leader() {
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    leading.put("q", "m");
+    following.call(&Method::new("tx.select", vec![]));
+    following.ack(&following.get_soon("q"));
+    following.sync();
+    trio.move_leader("q", others(trio.leader("q", 1))[1], 1);
+    assert!(leading.get("q").is_none());
+    following.call(&Method::new("tx.commit", vec![]));
+    following.close();
+    assert!(leading.get("q").is_none());
+}
+
+#[test]
+fn messages_are_looked_at_and_moved_through_any_node() {
+    let trio = Trio::start();
+    let (leading, following) = at_both(&trio, "q");
+    leading.declare(&QueueSpec::durable("target"));
+    leading.put_all("q", ["held", "a", "b"]);
+    following.prefetch(1);
+    following.consume(&ConsumerSpec::of("q").tag("worker"));
+    following.expect_delivery();
+    let http = trio.http(others(trio.leader("q", 1))[1]);
+    let report = http.ok(
+        "POST",
+        "/api/queues/%2F/q/move",
+        Some(&json!({"to": {"queue": "target"}})),
+    );
+    assert_eq!((report["moved"].as_u64(), leading.ready("q")), (Some(2), 0));
+    let shown = |path| http.ok("GET", &format!("/api/queues/%2F/{path}"), None);
+    assert_eq!(shown("target/peek").as_array().map(Vec::len), Some(2));
+    assert!(shown("q/unacked").to_string().contains("worker"));
+}
