@@ -4,18 +4,19 @@
 //! A node that takes too long, or runs the release before, is missing in the answer. Who may ask was found
 //! out by the node that was asked by the caller.
 
+mod consumer_filter;
+
 use std::time::Duration;
 
-use broker::observe::Informant;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::delayed_counts;
 use crate::list::ListQuery;
-use crate::routes::{self, consumers::Which, messages::forward::Errand};
-use crate::state::{Api, WeakApi};
+use crate::routes::messages::forward::Errand;
+use crate::state::Api;
+
+pub(crate) use consumer_filter::Which;
 
 /// What a node can be asked.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,12 +48,12 @@ pub(crate) enum Question {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Asked {
-    question: Question,
+pub(crate) struct Asked {
+    pub(crate) question: Question,
     /// Whose connections are meant, if not everybody's.
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     /// How the caller wants to see things.
-    query: ListQuery,
+    pub(crate) query: ListQuery,
 }
 
 /// The answers of all other nodes together; of one user's connections, or of all.
@@ -124,58 +125,4 @@ fn rows(answer: &[u8]) -> Vec<Value> {
         tracing::warn!(%error, "failed to decode a response from another node");
         Vec::new()
     })
-}
-
-/// Answers the other nodes.
-pub(crate) struct Teller(pub(crate) WeakApi);
-
-impl Informant for Teller {
-    fn tell(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
-        let api = self.0.upgrade();
-        Box::pin(async move {
-            let asked = serde_json::from_slice(&question);
-            let rows = match (api, asked) {
-                (Some(api), Ok(asked)) => answer(api, asked).await,
-                (_, Err(error)) => {
-                    tracing::warn!(%error, "failed to decode a request from another node");
-                    Vec::new()
-                }
-                (None, _) => Vec::new(),
-            };
-            serde_json::to_vec(&rows).unwrap_or_default().into()
-        })
-    }
-}
-
-async fn answer(api: Api, asked: Asked) -> Vec<Value> {
-    let Asked {
-        question,
-        user,
-        query,
-    } = asked;
-    match question {
-        Question::Close { name, reason } => {
-            routes::clients::close_own(&api, &name, &reason).await;
-            return Vec::new();
-        }
-        Question::Why { vhost, queue } => {
-            return routes::diagnostics::own_why(api, &vhost, &queue).await;
-        }
-        Question::Errand(errand) => return errand.run_for_neighbour(api, query).await,
-        _ => {}
-    }
-    let shown = tokio::task::spawn_blocking(move || {
-        let user = user.as_deref();
-        match question {
-            Question::Node => vec![routes::nodes::shown(&api, &query)],
-            Question::Connections => routes::clients::own_connections(&api, user, &query),
-            Question::Channels => routes::clients::own_channels(&api, user, &query),
-            Question::Channel(name) => routes::clients::own_channel(&api, user, &name, &query),
-            Question::Consumers(which) => routes::consumers::own_parts(&api, &which),
-            Question::ClientTotals => vec![routes::overview::client_totals(&api, user)],
-            Question::DelayedMessages => delayed_counts::own_counts(&api),
-            Question::Close { .. } | Question::Why { .. } | Question::Errand(_) => Vec::new(),
-        }
-    });
-    shown.await.unwrap_or_default()
 }

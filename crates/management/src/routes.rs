@@ -52,9 +52,6 @@ const PUT: &str = "PUT, OPTIONS";
 const POST: &str = "POST, OPTIONS";
 const DELETE: &str = "DELETE, OPTIONS";
 
-pub(crate) use nodes::memory_parts;
-pub(crate) use overview::RUNTIME_VERSION;
-
 /// All resources of the API.
 fn all() -> Paths {
     Paths::new()

@@ -17,7 +17,7 @@ use crate::error::Result;
 use crate::memory_budget::MemoryBudget;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::peers::Teller;
+use crate::peer_handler::Teller;
 use crate::reload::ReloadDoor;
 use crate::statistics::{self, Statistics};
 use crate::time::now_ms;

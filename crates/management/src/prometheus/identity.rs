@@ -1,7 +1,7 @@
 //! Who answers: dashboards join every metric with these two.
 
 use super::exposition::{Exposition, Kind};
-use crate::routes::RUNTIME_VERSION;
+use crate::runtime_version::RUNTIME_VERSION;
 use crate::state::Api;
 
 pub(super) fn write(api: &Api, endpoint: &str, out: &mut Exposition) {

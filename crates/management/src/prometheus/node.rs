@@ -2,8 +2,8 @@
 
 use super::exposition::Exposition;
 use super::exposition::Kind::{Counter, Gauge, Untyped};
+use crate::memory_breakdown::memory_parts;
 use crate::process::Process;
-use crate::routes::memory_parts;
 use crate::state::Api;
 
 /// Milliseconds a second.

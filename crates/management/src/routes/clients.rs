@@ -8,7 +8,7 @@ use broker_core::{Refusal, VhostName};
 use management_api::REASON_HEADER;
 use serde_json::{Value, json};
 
-use super::consumers::{self, Which};
+use super::consumers;
 use super::{GET, GET_DELETE, Paths, resource};
 use crate::access::Caller;
 use crate::blocking::apart;
@@ -16,7 +16,7 @@ use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
-use crate::peers::{self, Question};
+use crate::peers::{self, Question, Which};
 use crate::render::{self, stats::Histories};
 use crate::state::Api;
 use crate::time::now_ms;

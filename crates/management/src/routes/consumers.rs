@@ -2,13 +2,11 @@
 //! decides in the queue what the consumer does.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
 use broker::observe::ConsumerSight;
 use broker_core::VhostName;
-use broker_core::metadata::{QueueRecord, Vhost};
 use management_api::Consumer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,7 +18,7 @@ use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
-use crate::peers::{self, Question};
+use crate::peers::{self, Question, Which};
 use crate::render;
 use crate::state::Api;
 
@@ -28,36 +26,6 @@ pub(super) fn paths() -> Paths {
     Paths::new()
         .route("/consumers", resource(GET, get(consumers)))
         .route("/consumers/{vhost}", resource(GET, get(consumers_of_vhost)))
-}
-
-/// Of which queues.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Which {
-    /// All vhosts without one.
-    vhost: Option<String>,
-    /// All queues without one.
-    queue: Option<String>,
-}
-
-impl Which {
-    pub(super) fn of_queue(record: &QueueRecord) -> Self {
-        Self {
-            vhost: Some(record.vhost.to_string()),
-            queue: Some(record.name.to_string()),
-        }
-    }
-
-    fn has(&self, record: &QueueRecord) -> bool {
-        let is =
-            |wanted: &Option<String>, name: &str| wanted.as_deref().is_none_or(|it| it == name);
-        is(&self.vhost, record.vhost.as_str()) && is(&self.queue, record.name.as_str())
-    }
-
-    fn records(&self, api: &Api) -> Vec<Arc<QueueRecord>> {
-        let metadata = api.broker().metadata();
-        let queues = metadata.vhosts().flat_map(Vhost::queues);
-        queues.filter(|record| self.has(record)).cloned().collect()
-    }
 }
 
 /// What one node tells of a consumer.

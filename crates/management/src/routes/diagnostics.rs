@@ -32,7 +32,7 @@ use crate::list::ListQuery;
 use crate::methods::{get, post};
 use crate::path_params::Path;
 use crate::paths::exchange_name;
-use crate::peers::{self, Question};
+use crate::peers::{self, Question, Which};
 use crate::render;
 use crate::state::Api;
 use crate::statistics::{ACKED, DELIVERED, PUBLISHED, TAKEN};
@@ -91,11 +91,10 @@ pub(crate) async fn own_why(api: Api, vhost: &str, queue: &str) -> Vec<Value> {
 }
 
 async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
-    let clients: HashMap<u64, Consumer> =
-        consumers::numbered(&api, consumers::Which::of_queue(&record))
-            .await?
-            .into_iter()
-            .collect();
+    let clients: HashMap<u64, Consumer> = consumers::numbered(&api, Which::of_queue(&record))
+        .await?
+        .into_iter()
+        .collect();
     // Walks over messages in hand.
     let group = api.broker().group_of(record.id);
     let down = api

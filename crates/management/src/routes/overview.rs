@@ -27,6 +27,7 @@ use crate::options::ListenerInfo;
 use crate::peers::{self, Question};
 use crate::render;
 use crate::render::stats::{self, Histories};
+use crate::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::state::{Api, CLUSTER_NAME};
 use crate::statistics::{MESSAGES, READY, UNACKED};
 
@@ -54,12 +55,6 @@ async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> R
     })
     .await
 }
-
-/// Kept for tools that read versions of RabbitMQ's runtime: this broker has none.
-// rabbitmq: clients look for "[jit" and parse the first number
-pub(crate) const RUNTIME_VERSION: &str = "27.0";
-pub(super) const RUNTIME_FULL_VERSION: &str = "Rust [source] [64-bit] [jit]";
-pub(super) const CRYPTO_LIB_VERSION: &str = "AWS-LC";
 
 fn shown(caller: &Caller, api: &Api, histories: Histories) -> Overview {
     let options = api.options();

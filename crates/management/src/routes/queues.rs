@@ -22,6 +22,7 @@ use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{delete as on_delete, get, post};
 use crate::path_params::Path;
+use crate::peers::Which;
 use crate::render::stats::{self, Histories};
 use crate::render::{self, QueueDetail};
 use crate::state::Api;
@@ -187,7 +188,7 @@ async fn one(
     };
     let mut shown = shown(&api, &record, detail, histories);
     if detail == QueueDetail::Single {
-        let consumers = consumers::all(&api, consumers::Which::of_queue(&record)).await?;
+        let consumers = consumers::all(&api, Which::of_queue(&record)).await?;
         shown["consumer_details"] = render::json(&consumers);
     }
     Ok(query.answer_one(shown))

@@ -1,0 +1,94 @@
+//! The node's memory, divided into the categories that RabbitMQ reports.
+
+use std::collections::BTreeMap;
+
+use management_api::{MemoryBreakdown, MemoryTotals};
+
+use crate::process::Process;
+use crate::state::Api;
+
+/// Parts of RabbitMQ's memory by name. Here all memory is one heap.
+// rabbitmq: GET /api/nodes/{name}/memory
+const MEMORY_PARTS: [&str; 25] = [
+    "connection_readers",
+    "connection_writers",
+    "connection_channels",
+    "connection_other",
+    "queue_procs",
+    "quorum_queue_procs",
+    "quorum_queue_dlx_procs",
+    "stream_queue_procs",
+    "stream_queue_replica_reader_procs",
+    "stream_queue_coordinator_procs",
+    "plugins",
+    "metadata_store",
+    "other_proc",
+    "metrics",
+    "mgmt_db",
+    "mnesia",
+    "quorum_ets",
+    "metadata_store_ets",
+    "other_ets",
+    "binary",
+    "msg_index",
+    "code",
+    "atom",
+    "other_system",
+    "allocated_unused",
+];
+
+/// What cannot be told apart yet is counted here.
+const REMAINDER: &str = "other_system";
+
+pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
+    let process = Process::look(&api.options().data_dir);
+    let mut parts: BTreeMap<String, u64> = MEMORY_PARTS
+        .iter()
+        .map(|name| ((*name).to_owned(), 0))
+        .collect();
+    parts.insert("reserved_unallocated".to_owned(), 0);
+    let queues = queue_bytes(api);
+    parts.insert("queue_procs".to_owned(), queues.classic);
+    parts.insert("quorum_queue_procs".to_owned(), queues.quorum);
+    let rest = process
+        .resident_bytes
+        .saturating_sub(queues.classic + queues.quorum);
+    parts.insert(REMAINDER.to_owned(), rest);
+    MemoryBreakdown {
+        parts,
+        strategy: "rss".into(),
+        total: MemoryTotals {
+            rss: process.resident_bytes,
+            allocated: process.resident_bytes,
+            erlang: process.resident_bytes,
+        },
+    }
+}
+
+/// The parts of the node's memory in bytes, by name.
+pub(crate) fn memory_parts(api: &Api) -> BTreeMap<String, u64> {
+    breakdown(api).parts
+}
+
+#[derive(Default)]
+struct QueueBytes {
+    classic: u64,
+    quorum: u64,
+}
+
+/// Memory of the queues' own structures, message bodies not counted.
+fn queue_bytes(api: &Api) -> QueueBytes {
+    let records: Vec<_> = api.broker().metadata().queues().cloned().collect();
+    let mut bytes = QueueBytes::default();
+    for record in records {
+        let of_queue = api
+            .broker()
+            .queue_view(&record)
+            .map_or(0, |view| view.memory_bytes as u64);
+        match record.kind {
+            broker_core::settings::QueueKind::Classic => bytes.classic += of_queue,
+            broker_core::settings::QueueKind::Quorum => bytes.quorum += of_queue,
+        }
+    }
+    bytes
+}
