@@ -34,6 +34,7 @@ mod render;
 mod request_body;
 mod routes;
 mod runtime_version;
+mod sampler;
 mod server;
 mod startup;
 mod state;

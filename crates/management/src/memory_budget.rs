@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{ApiError, Result};
-use crate::state::Api;
 
 /// The budget is this part of the memory watermark, within the two bounds.
 const WATERMARK_PART: u64 = 4;
@@ -116,12 +115,12 @@ impl Reservation {
     }
 }
 
-impl FromRequestParts<Api> for Reservation {
+impl<S: AsRef<MemoryBudget> + Sync> FromRequestParts<S> for Reservation {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
         let own = parts.extensions.get().cloned();
-        Ok(own.unwrap_or_else(|| api.memory().reservation()))
+        Ok(own.unwrap_or_else(|| state.as_ref().reservation()))
     }
 }
 

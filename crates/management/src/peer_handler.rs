@@ -45,7 +45,9 @@ async fn answer(api: Api, asked: Asked) -> Vec<Value> {
         Question::Why { vhost, queue } => {
             return routes::diagnostics::own_why(api, &vhost, &queue).await;
         }
-        Question::Errand(errand) => return errand.run_for_neighbour(api, query).await,
+        Question::Errand(errand) => {
+            return routes::messages::forward::run_for_peer(*errand, api, query).await;
+        }
         _ => {}
     }
     let shown = tokio::task::spawn_blocking(move || {

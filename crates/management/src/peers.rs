@@ -5,6 +5,7 @@
 //! out by the node that was asked by the caller.
 
 mod consumer_filter;
+mod queue_operation;
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::list::ListQuery;
-use crate::routes::messages::forward::Errand;
 use crate::state::Api;
 
 pub(crate) use consumer_filter::Which;
+pub(crate) use queue_operation::{Errand, Work};
 
 /// What a node can be asked.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Once};
 
 use auth::Authenticator;
 use broker::{Broker, Startup};
@@ -11,8 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connections;
 use crate::options::{ListenerInfo, ManagementOptions};
+use crate::peer_handler::Teller;
 use crate::prometheus;
 use crate::routes;
+use crate::sampler;
 use crate::startup;
 use crate::state::Api;
 
@@ -20,14 +23,26 @@ use crate::state::Api;
 #[derive(Clone)]
 pub struct Management {
     api: Api,
+    sampling: Arc<Once>,
 }
 
 impl Management {
     /// Over a running broker; nothing is served yet.
     pub fn new(broker: Broker, authenticator: Authenticator, options: ManagementOptions) -> Self {
+        let api = Api::new(broker, authenticator, options);
+        let handler = Teller(api.downgrade());
+        api.broker().inform_through(Arc::new(handler));
         Self {
-            api: Api::new(broker, authenticator, options),
+            api,
+            sampling: Arc::new(Once::new()),
         }
+    }
+
+    /// Starts the task that samples statistics, unless it is running. Needs a tokio runtime.
+    fn start_sampling(&self) {
+        self.sampling.call_once(|| {
+            tokio::spawn(sampler::run(self.api.downgrade()));
+        });
     }
 
     /// Listens for the HTTP API. Must be called within a tokio runtime.
@@ -47,7 +62,7 @@ impl Management {
     }
 
     fn bind_routes(&self, address: SocketAddr, tls: Option<TlsAcceptor>) -> io::Result<HttpServer> {
-        self.api.sample();
+        self.start_sampling();
         let server = self.bind(address, routes::api(self.api.clone()), tls)?;
         let port = server.local_addr()?.port();
         self.api.operator_access().add_port(port);
@@ -60,7 +75,7 @@ impl Management {
     /// # Errors
     /// The address is taken, not allowed or not there.
     pub fn bind_metrics(&self, address: SocketAddr) -> io::Result<HttpServer> {
-        self.api.sample();
+        self.start_sampling();
         self.bind(address, prometheus::paths(self.api.clone()), None)
     }
 

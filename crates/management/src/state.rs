@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Once, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use auth::{Authenticator, FailureBrake};
@@ -17,9 +17,8 @@ use crate::error::Result;
 use crate::memory_budget::MemoryBudget;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::peer_handler::Teller;
 use crate::reload::ReloadDoor;
-use crate::statistics::{self, Statistics};
+use crate::statistics::Statistics;
 use crate::time::now_ms;
 
 const CONCURRENT_GETS_MAX: usize = 4;
@@ -39,7 +38,6 @@ struct Inner {
     failure_brake: Mutex<FailureBrake>,
     started_at_ms: u64,
     statistics: Mutex<Statistics>,
-    sampling: Once,
     operator_access: OperatorAccess,
     memory: MemoryBudget,
     event_streams: Arc<Semaphore>,
@@ -61,7 +59,7 @@ impl Api {
         authenticator: Authenticator,
         options: ManagementOptions,
     ) -> Self {
-        let api = Self(Arc::new(Inner {
+        Self(Arc::new(Inner {
             memory: MemoryBudget::new(broker.alarms().memory_limit),
             event_streams: Arc::new(Semaphore::new(options.connections_max.div_ceil(2))),
             gets: Semaphore::new(CONCURRENT_GETS_MAX),
@@ -75,14 +73,10 @@ impl Api {
             failure_brake: Mutex::default(),
             started_at_ms: now_ms(),
             statistics: Mutex::default(),
-            sampling: Once::new(),
-        }));
-        let teller = Teller(api.downgrade());
-        api.broker().inform_through(Arc::new(teller));
-        api
+        }))
     }
 
-    fn downgrade(&self) -> WeakApi {
+    pub(crate) fn downgrade(&self) -> WeakApi {
         WeakApi(Arc::downgrade(&self.0))
     }
 
@@ -152,14 +146,6 @@ impl Api {
         let _ = self.0.certificates.set(tls);
     }
 
-    /// Begins to sample, once; within a tokio runtime.
-    pub(crate) fn sample(&self) {
-        let weak = self.downgrade();
-        self.0.sampling.call_once(|| {
-            tokio::spawn(statistics::run(weak));
-        });
-    }
-
     /// How long the answer to a failed login from this address shall wait.
     pub(crate) fn after_failure(&self, address: IpAddr) -> Duration {
         let delay = self.0.options.login_failure_delay;
@@ -203,6 +189,12 @@ impl Api {
             .and_then(|(_, value)| value.as_text());
         let named = stored.or(self.options().cluster_name.as_deref());
         named.unwrap_or(self.node()).to_owned()
+    }
+}
+
+impl AsRef<MemoryBudget> for Api {
+    fn as_ref(&self) -> &MemoryBudget {
+        self.memory()
     }
 }
 

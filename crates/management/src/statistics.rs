@@ -4,7 +4,7 @@
 //! nothing happens to costs one row, with its last values unless all are zero; one that is active a minute of samples.
 
 mod ages;
-mod sampler;
+mod collect;
 mod series;
 
 use std::collections::{HashMap, HashSet};
@@ -17,7 +17,7 @@ use broker_core::queue::QueueCounts;
 use broker_core::{ExchangeName, VhostName};
 
 pub(crate) use ages::Ages;
-pub(crate) use sampler::run;
+pub(crate) use collect::sample;
 pub(crate) use series::{History, Series};
 
 /// Time between samples.

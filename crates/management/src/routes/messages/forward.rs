@@ -9,16 +9,12 @@ use axum::response::{IntoResponse, Response};
 use broker::observe::Which;
 use broker_core::metadata::QueueRecord;
 use broker_core::permission::Operation;
-use management_api::MoveRequest;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{enter, move_messages, peek};
-use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
-use crate::path_params::Path;
-use crate::peers::{self, Question};
+use crate::peers::{self, Errand, Question, Work};
 use crate::state::Api;
 
 /// Longer than a move is stretched by its rate.
@@ -26,99 +22,82 @@ const PATIENCE: Duration = Duration::from_secs(50);
 /// Longest answer that goes over a link.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Work {
-    Peek,
-    Unacked,
-    Move(Box<MoveRequest>),
+/// Runs the operation on this node if it leads the queue, and otherwise forwards it to the leader.
+pub(super) async fn run(operation: Errand, api: Api, query: ListQuery) -> Result<Response> {
+    let Some(node) = api
+        .broker()
+        .decided_at(readable_queue(&operation, &api)?.id)
+    else {
+        return run_here(operation, api, query).await;
+    };
+    let told = peers::ask_within(
+        &api,
+        node,
+        Question::Errand(Box::new(operation)),
+        &query,
+        PATIENCE,
+    )
+    .await;
+    let (status, body): (u16, String) = serde_json::from_value(told.into()).map_err(|_| {
+        ApiError::Unavailable(format!(
+            "node {}, which hosts the queue, did not respond",
+            api.node_name(node)
+        ))
+    })?;
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
+    Ok((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Errand {
-    caller: Caller,
-    vhost: String,
-    queue: String,
-    work: Work,
+/// Answers status and body.
+pub(crate) async fn run_for_peer(operation: Errand, api: Api, query: ListQuery) -> Vec<Value> {
+    let (head, body) = run_here(operation, api, query)
+        .await
+        .into_response()
+        .into_parts();
+    let body = axum::body::to_bytes(body, ANSWER_BYTES_MAX).await;
+    body.map_or_else(
+        |_| Vec::new(),
+        |body| {
+            vec![
+                json!(head.status.as_u16()),
+                json!(String::from_utf8_lossy(&body)),
+            ]
+        },
+    )
 }
 
-impl Errand {
-    pub(super) fn new(
-        caller: Caller,
-        Path((vhost, queue)): Path<(String, String)>,
-        work: Work,
-    ) -> Self {
-        Self {
-            caller,
-            vhost,
-            queue,
-            work,
-        }
+async fn run_here(operation: Errand, api: Api, query: ListQuery) -> Result<Response> {
+    let record = readable_queue(&operation, &api)?;
+    if !api.broker().decides_in(record.id) {
+        return Err(ApiError::Unavailable(
+            "the queue currently has no leader; try again later".into(),
+        ));
     }
-
-    pub(super) async fn run(self, api: Api, query: ListQuery) -> Result<Response> {
-        let Some(node) = api.broker().decided_at(self.record(&api)?.id) else {
-            return self.run_here(api, query).await;
-        };
-        let told = peers::ask_within(
-            &api,
-            node,
-            Question::Errand(Box::new(self)),
-            &query,
-            PATIENCE,
-        )
-        .await;
-        let (status, body): (u16, String) = serde_json::from_value(told.into()).map_err(|_| {
-            ApiError::Unavailable(format!(
-                "node {}, which hosts the queue, did not respond",
-                api.node_name(node)
-            ))
-        })?;
-        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
-        Ok((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
-    }
-
-    /// Answers status and body.
-    pub(crate) async fn run_for_neighbour(self, api: Api, query: ListQuery) -> Vec<Value> {
-        let (head, body) = self.run_here(api, query).await.into_response().into_parts();
-        let body = axum::body::to_bytes(body, ANSWER_BYTES_MAX).await;
-        body.map_or_else(
-            |_| Vec::new(),
-            |body| {
-                vec![
-                    json!(head.status.as_u16()),
-                    json!(String::from_utf8_lossy(&body)),
-                ]
-            },
-        )
-    }
-
-    async fn run_here(self, api: Api, query: ListQuery) -> Result<Response> {
-        let record = self.record(&api)?;
-        if !api.broker().decides_in(record.id) {
-            return Err(ApiError::Unavailable(
-                "the queue currently has no leader; try again later".into(),
-            ));
-        }
-        let memory = api.memory().reservation();
-        match self.work {
-            Work::Peek => peek::look(record, query, api, Which::All, memory).await,
-            Work::Unacked => peek::look(record, query, api, Which::Unacked, memory).await,
-            Work::Move(request) => Ok(move_messages::relocate(self.caller, record, api, *request)
+    let memory = api.memory().reservation();
+    match operation.work {
+        Work::Peek => peek::look(record, query, api, Which::All, memory).await,
+        Work::Unacked => peek::look(record, query, api, Which::Unacked, memory).await,
+        Work::Move(request) => Ok(
+            move_messages::relocate(operation.caller, record, api, *request)
                 .await?
-                .into_response()),
-        }
+                .into_response(),
+        ),
     }
+}
 
-    /// The queue, if the caller may read it.
-    fn record(&self, api: &Api) -> Result<Arc<QueueRecord>> {
-        let (vhost, queue) = (enter(api, &self.caller, &self.vhost)?, &self.queue);
-        let metadata = api.broker().metadata();
-        let record = metadata
-            .vhost(&vhost)?
-            .queue(queue)
-            .ok_or(ApiError::ObjectNotFound)?;
-        self.caller
-            .permit(&metadata, &vhost, &Operation::QueueRead { queue })?;
-        Ok(record.clone())
-    }
+/// The queue, if the caller may read it.
+fn readable_queue(operation: &Errand, api: &Api) -> Result<Arc<QueueRecord>> {
+    let (vhost, queue) = (
+        enter(api, &operation.caller, &operation.vhost)?,
+        &operation.queue,
+    );
+    let metadata = api.broker().metadata();
+    let record = metadata
+        .vhost(&vhost)?
+        .queue(queue)
+        .ok_or(ApiError::ObjectNotFound)?;
+    operation
+        .caller
+        .permit(&metadata, &vhost, &Operation::QueueRead { queue })?;
+    Ok(record.clone())
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::filter::{LastDeath, matches};
-use super::forward::{Errand, Work};
+use super::forward;
 use crate::access::Caller;
 use crate::blocking::apart;
 use crate::body::Body;
@@ -26,6 +26,7 @@ use crate::internal_client::{Copy, InternalClient};
 use crate::list::ListQuery;
 use crate::methods::post;
 use crate::path_params::Path;
+use crate::peers::{Errand, Work};
 use crate::routes::{POST, Paths, resource};
 use crate::state::Api;
 use crate::time::now_ms;
@@ -63,9 +64,8 @@ async fn move_messages(
     if request.to.is_none() {
         return Err(ApiError::missing(&["to"]));
     }
-    Errand::new(caller, path, Work::Move(request.into()))
-        .run(api, ListQuery::default())
-        .await
+    let operation = Errand::new(caller, path, Work::Move(request.into()));
+    forward::run(operation, api, ListQuery::default()).await
 }
 
 async fn redrive(
@@ -74,9 +74,8 @@ async fn redrive(
     State(api): State<Api>,
     body: Body,
 ) -> Result<Response> {
-    Errand::new(caller, path, Work::Move(parsed(body)?.into()))
-        .run(api, ListQuery::default())
-        .await
+    let operation = Errand::new(caller, path, Work::Move(parsed(body)?.into()));
+    forward::run(operation, api, ListQuery::default()).await
 }
 
 fn parsed(body: Body) -> Result<MoveRequest> {

@@ -10,7 +10,7 @@ use management_api::{MessageFilter, QueuedMessage};
 use serde_json::json;
 
 use super::filter::{LastDeath, is_open, matches, of_query};
-use super::forward::{Errand, Work};
+use super::forward;
 use super::{RESPONSE_COPIES, content, shown_bytes};
 use crate::access::Caller;
 use crate::blocking::apart;
@@ -19,6 +19,7 @@ use crate::list::ListQuery;
 use crate::memory_budget::Reservation;
 use crate::methods::get;
 use crate::path_params::Path;
+use crate::peers::{Errand, Work};
 use crate::render;
 use crate::routes::{GET, Paths, resource};
 use crate::state::Api;
@@ -48,7 +49,8 @@ async fn peek(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    Errand::new(caller, path, Work::Peek).run(api, query).await
+    let operation = Errand::new(caller, path, Work::Peek);
+    forward::run(operation, api, query).await
 }
 
 /// Shows the messages that are handed out, with who has them and since when.
@@ -58,9 +60,8 @@ async fn unacked(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    Errand::new(caller, path, Work::Unacked)
-        .run(api, query)
-        .await
+    let operation = Errand::new(caller, path, Work::Unacked);
+    forward::run(operation, api, query).await
 }
 
 pub(super) async fn look(

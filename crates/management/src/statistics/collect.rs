@@ -1,40 +1,26 @@
-//! The task that takes the samples.
+//! Reads the broker's counters and adds one sample of each to the statistics.
 
 use std::collections::HashMap;
+use std::path::Path;
 
+use broker::Broker;
 use broker::observe::QueueEnds;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::{ExchangeName, VhostName};
-use tokio::time::MissedTickBehavior;
+use parking_lot::Mutex;
 
-use super::{INTERVAL, Statistics, churn_values, message_values, traffic_values};
+use super::{Statistics, churn_values, message_values, traffic_values};
 use crate::process::Process;
-use crate::state::{Api, WeakApi};
 use crate::time::now_ms;
-
-/// Samples for as long as somebody holds the API.
-pub(crate) async fn run(api: WeakApi) {
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        let Some(api) = api.upgrade() else { return };
-        // A pass over many queues takes milliseconds: not on a thread that serves connections.
-        let pass = tokio::task::spawn_blocking(move || sample(&api));
-        if let Err(error) = pass.await {
-            tracing::error!(%error, "failed to sample statistics");
-        }
-    }
-}
 
 /// One pass. What costs locks is looked at first, so that readers of the statistics never wait
 /// for the broker.
-fn sample(api: &Api) {
+pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statistics>) {
     let at_ms = now_ms();
     // Before the counts, so that those of an old vhost never pass for a new one's.
-    let generations = api.broker().vhost_generations();
-    let look = Look::at(api);
-    let mut statistics = api.statistics().lock();
+    let generations = broker.vhost_generations();
+    let look = Look::at(broker, data_dir);
+    let mut statistics = statistics.lock();
     statistics.forget_replaced_vhosts(generations);
     let Statistics {
         queues,
@@ -103,8 +89,7 @@ struct Look {
 }
 
 impl Look {
-    fn at(api: &Api) -> Self {
-        let broker = api.broker();
+    fn at(broker: &Broker, data_dir: &Path) -> Self {
         let (mut queues, mut unused_queues) = (Vec::new(), Vec::new());
         let mut messages: HashMap<QueueId, [u64; 3]> = HashMap::new();
         broker.each_queue(|queue, counts, traffic| {
@@ -149,7 +134,7 @@ impl Look {
             .iter()
             .map(|view| (view.id(), [view.received().0, view.sent().octets]))
             .collect();
-        let process = Process::look(&api.options().data_dir);
+        let process = Process::look(data_dir);
         Self {
             queues,
             unused_queues,

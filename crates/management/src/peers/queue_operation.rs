@@ -1,0 +1,37 @@
+//! An operation on the messages of a queue, in the form in which it is sent to the queue's leader.
+
+use management_api::MoveRequest;
+use serde::{Deserialize, Serialize};
+
+use crate::access::Caller;
+use crate::path_params::Path;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Work {
+    Peek,
+    Unacked,
+    Move(Box<MoveRequest>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Errand {
+    pub(crate) caller: Caller,
+    pub(crate) vhost: String,
+    pub(crate) queue: String,
+    pub(crate) work: Work,
+}
+
+impl Errand {
+    pub(crate) fn new(
+        caller: Caller,
+        Path((vhost, queue)): Path<(String, String)>,
+        work: Work,
+    ) -> Self {
+        Self {
+            caller,
+            vhost,
+            queue,
+            work,
+        }
+    }
+}
