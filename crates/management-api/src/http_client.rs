@@ -2,6 +2,11 @@
 //!
 //! Knows how requests are written and how refusals read; must not know what is asked for.
 
+mod error;
+mod server_verifier;
+mod tls_config;
+mod tls_connector;
+
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -10,24 +15,22 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::CertifiedKey;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::{HeaderValue, Uri};
-use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, Body, Proxy, http};
 
 use crate::REASON_HEADER;
-use crate::error::ErrorBody;
 use crate::operator_key::{
     KEY_FILE_ROUTE, KeyFileLocation, OPERATOR_KEY_HEADER, read_operator_key,
 };
-use crate::server_verifier::ServerVerifier;
-use crate::tls_connector::TlsConnector;
+use error::refusal;
+use tls_config::{client_certificate, tls, verifying_tls};
+use tls_connector::TlsConnector;
+
+pub use error::ClientError;
 
 /// Most bytes of an answer: the queues of a large broker, or its definitions.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
@@ -45,46 +48,6 @@ pub struct ClientOptions {
     pub certificates: Vec<u8>,
     /// Takes any certificate.
     pub insecure: bool,
-}
-
-/// Why a request has no answer of use.
-#[derive(Debug, thiserror::Error)]
-pub enum ClientError {
-    /// The options cannot be used.
-    #[error("{0}")]
-    Options(String),
-    /// Nobody answers, or the connection broke.
-    #[error("cannot reach {url}: {why}")]
-    Unreachable {
-        /// Where the request went.
-        url: String,
-        /// What the system says.
-        why: String,
-    },
-    /// It took too long.
-    #[error("the request to {url} timed out")]
-    TimedOut {
-        /// Where the request went.
-        url: String,
-    },
-    /// The API refused it.
-    #[error("{reason}")]
-    Refused {
-        /// HTTP status.
-        status: u16,
-        /// The word for the kind.
-        error: String,
-        /// The reason as text.
-        reason: String,
-    },
-    /// The answer is not what the API writes.
-    #[error("invalid response from {url}: {why}")]
-    Unreadable {
-        /// Where the request went.
-        url: String,
-        /// What is wrong with it.
-        why: String,
-    },
 }
 
 /// An answer that is no refusal.
@@ -452,168 +415,9 @@ fn is_this_machine(url: &Uri) -> bool {
     }
 }
 
-fn client_certificate(chain: &[u8], key: &[u8]) -> Result<ClientCert, ClientError> {
-    fn invalid(part: &str, why: impl std::fmt::Display) -> ClientError {
-        ClientError::Options(format!("invalid client {part}: {why}"))
-    }
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
-    let chain = chain.map_err(|error| invalid("certificate", error))?;
-    if chain.is_empty() {
-        return Err(invalid("certificate", "expected a certificate in PEM"));
-    }
-    let certificates: Vec<Certificate<'static>> = chain
-        .iter()
-        .map(|der| Certificate::from_der(der.as_ref()).to_owned())
-        .collect();
-    let no_key = || invalid("key", "expected an unencrypted private key in PEM");
-    // ureq panics at the first request if rustls refuses the pair, so it is checked here.
-    let key_der = PrivateKeyDer::from_pem_slice(key).map_err(|_| no_key())?;
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
-    CertifiedKey::from_der(chain, key_der, &provider)
-        .map_err(|error| invalid("certificate or key", error))?;
-    let key = PrivateKey::from_pem(key).map_err(|_| no_key())?;
-    Ok(ClientCert::new_with_certs(&certificates, key))
-}
-
-fn tls(options: &ClientOptions, certificate: Option<ClientCert>) -> Result<TlsConfig, ClientError> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(provider)
-        .client_cert(certificate)
-        .disable_verification(options.insecure);
-    let mut certificates = Vec::new();
-    for item in ureq::tls::parse_pem(&options.certificates) {
-        match item {
-            Ok(ureq::tls::PemItem::Certificate(certificate)) => certificates.push(certificate),
-            Ok(_) => {}
-            Err(error) => return Err(ClientError::Options(error.to_string())),
-        }
-    }
-    if certificates.is_empty() && options.url.starts_with("https://") && !options.insecure {
-        let why = "no CA certificates to verify the server with; specify a CA certificate file";
-        return Err(ClientError::Options(why.to_owned()));
-    }
-    let certificates: Vec<Certificate<'static>> = certificates;
-    Ok(config
-        .root_certs(RootCerts::from(certificates.into_iter()))
-        .build())
-}
-
-/// Returns the configuration for a server that is verified. All arguments are PEM.
-fn verifying_tls(
-    trusted: &[u8],
-    identity: Option<(&[u8], &[u8])>,
-) -> Result<rustls::ClientConfig, Box<dyn std::error::Error>> {
-    let certificates = |pem: &[u8]| -> Result<Vec<CertificateDer<'static>>, _> {
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, rustls::pki_types::pem::Error>>()
-    };
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = ServerVerifier::new(certificates(trusted)?, provider.clone())?;
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(match identity {
-        Some((chain, key)) => builder
-            .with_client_auth_cert(certificates(chain)?, PrivateKeyDer::from_pem_slice(key)?)?,
-        None => builder.with_no_client_auth(),
-    })
-}
-
-fn refusal(status: u16, body: &[u8]) -> ClientError {
-    let parsed: Result<ErrorBody, _> = serde_json::from_slice(body);
-    let (error, reason) = match parsed {
-        Ok(ErrorBody { error, reason }) => (
-            error,
-            match reason {
-                Value::String(text) => text,
-                other => other.to_string(),
-            },
-        ),
-        // Health checks answer with a status and a reason; some refusals with nothing.
-        Err(_) => {
-            let json: Value = serde_json::from_slice(body).unwrap_or_default();
-            let reason = json["reason"].as_str().or_else(|| one_line_of_text(body));
-            let reason = reason.map(str::to_owned);
-            let fallback = || {
-                http::StatusCode::from_u16(status)
-                    .map_or_else(|_| format!("status {status}"), |status| status.to_string())
-            };
-            (String::new(), reason.unwrap_or_else(fallback))
-        }
-    };
-    ClientError::Refused {
-        status,
-        error,
-        reason,
-    }
-}
-
-/// The reason that a probe gives in plain text, as opposed to a proxy's page of HTML.
-fn one_line_of_text(body: &[u8]) -> Option<&str> {
-    let line = str::from_utf8(body).ok()?.strip_suffix('\n')?;
-    let is_sentence = line.starts_with(char::is_alphabetic) && !line.contains(char::is_control);
-    is_sentence.then_some(line)
-}
-
-/// A path under `/api` of these segments, each percent-encoded.
-pub fn api_path<S: AsRef<str>>(segments: impl IntoIterator<Item = S>) -> String {
-    let mut path = String::from("/api");
-    for segment in segments {
-        path.push('/');
-        path.push_str(&encoded(segment.as_ref()));
-    }
-    path
-}
-
-/// Percent-encodes a segment of a path or a value of a query.
-// rfc 3986, section 2.3
-pub fn encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for octet in text.bytes() {
-        if octet.is_ascii_alphanumeric() || b"-._~".contains(&octet) {
-            encoded.push(char::from(octet));
-        } else {
-            encoded.push_str(&format!("%{octet:02X}"));
-        }
-    }
-    encoded
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn segments_are_encoded_one_by_one() {
-        assert_eq!(
-            api_path(["queues", "/", "a b/c"]),
-            "/api/queues/%2F/a%20b%2Fc"
-        );
-    }
-
-    #[test]
-    fn a_refusal_reads_as_its_reason_whatever_its_shape() {
-        let reason = |status, body: &str| refusal(status, body.as_bytes()).to_string();
-        assert_eq!(
-            reason(404, r#"{"error":"not_found","reason":"vhost_not_found"}"#),
-            "vhost_not_found"
-        );
-        assert_eq!(
-            reason(
-                400,
-                r#"{"error":"bad_request","reason":["not_boolean","x"]}"#
-            ),
-            r#"["not_boolean","x"]"#
-        );
-        assert_eq!(
-            reason(503, r#"{"status":"failed","reason":"alarms"}"#),
-            "alarms"
-        );
-        assert_eq!(reason(503, "it is drained\n"), "it is drained");
-        assert_eq!(reason(502, "<html>\n"), "502 Bad Gateway");
-        assert_eq!(reason(405, ""), "405 Method Not Allowed");
-    }
 
     #[test]
     fn every_form_of_a_loopback_address_is_recognised() {

@@ -21,14 +21,11 @@ mod message;
 mod move_messages;
 mod operator_key;
 mod page;
+mod path;
 mod policy;
 mod rate;
 mod reload;
-#[cfg(feature = "client")]
-mod server_verifier;
 pub mod text;
-#[cfg(feature = "client")]
-mod tls_connector;
 mod topology;
 mod vhost;
 
@@ -52,7 +49,7 @@ pub use feature::{DeprecatedFeature, FeatureFlag};
 pub use flow::{AlarmLimits, ChannelHold, HeldBy, HeldChannel, QueueFlow};
 pub use health::{Alarm, Health};
 #[cfg(feature = "client")]
-pub use http_client::{Answered, Client, ClientError, ClientOptions, api_path, encoded};
+pub use http_client::{Answered, Client, ClientError, ClientOptions};
 pub use import::{ImportItem, ImportReport};
 pub use incident::{DeadLettersHeld, Incident, IncidentCount};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
@@ -62,6 +59,7 @@ pub use operator_key::{
     new_secret, read_operator_key,
 };
 pub use page::Page;
+pub use path::{api_path, encoded};
 pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
