@@ -1,7 +1,6 @@
 //! What every command is given: the broker to talk to, the virtual host, and a way to answer.
 
 use std::cell::OnceCell;
-use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,7 +10,8 @@ use serde_json::Value;
 use crate::arguments::Shared;
 use crate::contexts::{Context, Contexts, URL_DEFAULT, USER_DEFAULT};
 use crate::failure::{Failure, Result, USAGE};
-use crate::output::{self, Column, Format, escape};
+use crate::output::{self, Column, Format};
+use crate::terminal::{print, print_data, print_error};
 
 /// Longest time for a request when nobody says.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -308,53 +308,5 @@ pub(crate) fn host_in_url(host: &str) -> String {
     match host.parse::<std::net::Ipv6Addr>() {
         Ok(_) => format!("[{host}]"),
         Err(_) => host.to_owned(),
-    }
-}
-
-/// Writes lines to standard output, with control characters escaped. Line breaks and tabs are
-/// kept, so names in the text must come from [`output::cell`] or [`escape::line`].
-pub(crate) fn print(text: &str) {
-    write_stdout(&escape::lines(text));
-}
-
-/// Writes one line to standard output, whatever it contains.
-pub(crate) fn print_line(line: &str) {
-    write_stdout(&(escape::line(line) + "\n"));
-}
-
-/// Writes one line to standard error, whatever it contains.
-pub(crate) fn print_error(line: &str) {
-    eprintln!("{}", escape::line(line));
-}
-
-/// Writes message bodies or CSV, which must reach a file or a pipe unchanged.
-pub(crate) fn print_data(data: &str) {
-    write_stdout(&escape::on_terminal(data, escape::lines));
-}
-
-/// Exits successfully if the reader has gone, as in `sluicectl list queues | head`.
-fn write_stdout(text: &str) {
-    let mut out = io::stdout().lock();
-    let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-    if written.is_err() {
-        std::process::exit(0);
-    }
-}
-
-/// Shows the same thing again and again until the program is stopped.
-pub(crate) fn watch(every: Option<Duration>, mut show: impl FnMut() -> Result<()>) -> Result<()> {
-    let Some(every) = every else {
-        return show();
-    };
-    loop {
-        if io::stdout().is_terminal() {
-            // Up and left, and nothing of the last picture.
-            write_stdout("\x1b[H\x1b[2J");
-        }
-        show()?;
-        std::thread::sleep(every);
-        if !io::stdout().is_terminal() {
-            print("\n");
-        }
     }
 }

@@ -15,6 +15,7 @@ mod output;
 mod progress;
 mod rabbitmqadmin;
 mod rabbitmqctl;
+mod terminal;
 
 use std::process::ExitCode;
 

@@ -2,11 +2,14 @@
 //! and scripts know them: same words, same columns, same exit codes.
 // rabbitmq: cli tools 4.3
 
+mod alarm_limits;
 mod checks;
+mod cluster_status;
 mod command_line;
 mod eval;
 pub(crate) mod help;
 mod limits;
+mod listeners;
 mod lists;
 mod node;
 mod objects;
@@ -15,8 +18,10 @@ pub(crate) mod plugins;
 mod policies;
 mod replicas;
 mod rows;
+mod status;
 mod users;
 mod vhosts;
+mod wait;
 
 use crate::aliases::verb_at;
 use crate::command_context::Shell;
@@ -68,7 +73,7 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
     match asked.verb() {
         "help" | "" => help::show(asked.arguments().first().map(String::as_str)),
         "version" => {
-            crate::command_context::print(&format!("{VERSION}\n"));
+            crate::terminal::print(&format!("{VERSION}\n"));
             Ok(())
         }
         verb => match find(verb) {

@@ -4,8 +4,8 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
 use crate::arguments::Arguments;
-use crate::command_context::print;
 use crate::failure::Result;
+use crate::terminal::print;
 
 /// Print a shell completion script.
 #[derive(Args, Debug)]

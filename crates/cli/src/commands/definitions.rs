@@ -8,10 +8,11 @@ use clap::Subcommand;
 use management_api::{ImportItem, ImportReport, api_path};
 use serde_json::{Value, json};
 
-use crate::command_context::{Shell, print, print_error, print_line};
+use crate::command_context::Shell;
 use crate::failure::{DATA, Failure, Result};
 use crate::output::{Format, cell, count_of};
 use crate::progress;
+use crate::terminal::{print, print_error, print_line};
 
 /// Export, import and compare definitions.
 #[derive(Debug, Subcommand)]

@@ -14,8 +14,8 @@ use std::sync::mpsc::{self, Sender};
 use clap::{Args, Subcommand};
 use management_api::new_secret;
 
-use crate::command_context::print;
 use crate::failure::{Failure, Result, SOFTWARE, UNAVAILABLE};
+use crate::terminal::print;
 
 /// More brokers than this are no trial any more.
 const NODES_MAX: u16 = 9;

@@ -4,9 +4,10 @@ use clap::Args;
 use management_api::encoded;
 use serde_json::{Value, json};
 
-use crate::command_context::{Shell, watch};
+use crate::command_context::Shell;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of};
+use crate::terminal::watch;
 
 use super::list::pause;
 

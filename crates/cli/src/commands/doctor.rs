@@ -3,9 +3,10 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::command_context::{Shell, print, print_error};
+use crate::command_context::Shell;
 use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
+use crate::terminal::{print, print_error};
 
 /// Check the broker for problems and list them, most severe first.
 #[derive(Args, Debug)]

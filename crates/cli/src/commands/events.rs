@@ -4,9 +4,10 @@ use clap::Args;
 use management_api::encoded;
 use serde_json::Value;
 
-use crate::command_context::{Shell, print};
+use crate::command_context::Shell;
 use crate::failure::{Failure, Result, UNAVAILABLE};
 use crate::output::{Format, cell};
+use crate::terminal::print;
 
 /// Stream broker events as they happen.
 #[derive(Args, Debug)]

@@ -6,10 +6,11 @@ use clap::Args;
 use management_api::encoded;
 use serde_json::Value;
 
-use crate::command_context::{Shell, watch};
+use crate::command_context::Shell;
 use crate::failure::Result;
 use crate::object_kinds::Kind;
 use crate::output::Format;
+use crate::terminal::watch;
 
 /// Most items of a page that the API gives.
 const PAGE_MAX: usize = 500;

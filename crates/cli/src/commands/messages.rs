@@ -9,10 +9,11 @@ use management_api::{Client, api_path, encoded};
 use serde_json::{Map, Value, json};
 
 use crate::arguments::{json_object, key_value};
-use crate::command_context::{Shell, print_data};
+use crate::command_context::Shell;
 use crate::failure::{DATA, Failure, Result};
 use crate::object_kinds::exchange_in_path;
 use crate::output::{Format, cell, count_of, escape, unescaped};
+use crate::terminal::print_data;
 
 /// Publish a message.
 #[derive(Args, Debug)]

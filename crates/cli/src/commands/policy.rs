@@ -10,9 +10,10 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use super::queue::About;
-use crate::command_context::{Shell, print};
+use crate::command_context::Shell;
 use crate::failure::{DATA, Failure, Result};
 use crate::output::{cell, count_of, escape, unescaped};
+use crate::terminal::print;
 
 /// Check, compare and apply policy files.
 #[derive(Debug, Subcommand)]

@@ -7,10 +7,11 @@ use management_api::{MessageFilter, MoveReport, MoveRequest, MoveTarget, api_pat
 use serde_json::{Value, json};
 
 use crate::arguments::key_value;
-use crate::command_context::{Shell, print};
+use crate::command_context::Shell;
 use crate::failure::{DATA, Failure, Result};
 use crate::output::{Format, Table, cell, count_of};
 use crate::progress;
+use crate::terminal::print;
 
 /// Which messages.
 #[derive(Args, Debug)]

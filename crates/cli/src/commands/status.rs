@@ -3,9 +3,10 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::command_context::{Shell, watch};
+use crate::command_context::Shell;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
+use crate::terminal::watch;
 
 use super::list::pause;
 

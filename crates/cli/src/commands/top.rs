@@ -4,8 +4,9 @@ use clap::{Args, ValueEnum};
 use management_api::encoded;
 use serde_json::Value;
 
-use crate::command_context::{Shell, watch};
+use crate::command_context::Shell;
 use crate::failure::Result;
+use crate::terminal::watch;
 
 use super::list::pause;
 

@@ -9,8 +9,8 @@ use std::io::{ErrorKind, Read};
 
 use serde_json::Value;
 
-use crate::command_context::print_error;
 use crate::failure::{DATA, Failure, Result};
+use crate::terminal::print_error;
 
 use super::expand_home;
 use super::settings::{Setting, Settings};

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use management_api::ClientError;
 use serde_json::{Value, json};
 
-use crate::command_context::{Shell, print, print_line};
+use crate::command_context::Shell;
 use crate::commands::list::node;
 use crate::failure::{Failure, Result, UNAVAILABLE};
+use crate::terminal::{print, print_line};
 
 use super::command_line::Asked;
-use super::node::{listener_line, listeners};
+use super::listeners::{listener_line, listeners};
 use super::{Verb, Verbs};
 
 pub(super) const VERBS: Verbs = &[

@@ -150,7 +150,7 @@ impl Asked {
             .option("formatter")
             .is_none_or(|format| format == "table");
         if is_for_people && !self.has("quiet") && !self.has("silent") {
-            crate::command_context::print_line(text);
+            crate::terminal::print_line(text);
         }
     }
 

@@ -3,12 +3,14 @@
 
 use serde_json::{Value, json};
 
-use crate::command_context::{Shell, print};
+use crate::command_context::Shell;
 use crate::commands::list::node;
 use crate::failure::Result;
+use crate::terminal::print;
 
+use super::alarm_limits::set_alarm_limits;
 use super::command_line::Asked;
-use super::node::{not_here, set_alarm_limits};
+use super::node::not_here;
 use super::users::knows_password;
 
 /// What an expression asks for.

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use management_api::{Client, ClientError, api_path};
 
-use crate::command_context::{Shell, print};
+use crate::command_context::Shell;
 use crate::commands::close;
 use crate::commands::definitions;
 use crate::commands::delete::is_missing;
 use crate::failure::{DATA, Failure, Result, USAGE};
+use crate::terminal::print;
 
 use super::command_line::Asked;
 use super::options::named_node;

@@ -10,8 +10,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::VERSION;
-use crate::command_context::print;
 use crate::failure::{Failure, Result, UNAVAILABLE, USAGE};
+use crate::terminal::print;
 
 /// The plugins whose work this broker does by itself.
 const BUILT_IN: [&str; 9] = [

@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::command_context::{print, print_data};
 use crate::failure::{Failure, Result, USAGE};
 use crate::output::csv::{self, Quoting};
 use crate::output::{Table, at, escape};
+use crate::terminal::{print, print_data};
 
 use super::command_line::Asked;
 

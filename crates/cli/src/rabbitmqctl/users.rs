@@ -5,9 +5,10 @@ use base64::prelude::BASE64_STANDARD;
 use management_api::{Client, ClientError, api_path, encoded};
 use serde_json::{Map, Value, json};
 
-use crate::command_context::{Shell, print};
+use crate::command_context::Shell;
 use crate::commands::delete::is_missing;
 use crate::failure::{DATA, Failure, NO_USER, Result, SOFTWARE, USAGE};
+use crate::terminal::print;
 
 use super::command_line::Asked;
 use super::limits;

@@ -3,9 +3,10 @@
 use management_api::api_path;
 use serde_json::{Map, Value, json};
 
-use crate::command_context::{Shell, print, print_line};
+use crate::command_context::Shell;
 use crate::commands::delete::is_missing;
 use crate::failure::{DATA, Failure, Result};
+use crate::terminal::{print, print_line};
 
 use super::command_line::Asked;
 use super::limits;

@@ -1,0 +1,126 @@
+//! `cluster_status`: the state of all nodes.
+
+use serde_json::{Map, Value, json};
+
+use crate::command_context::Shell;
+use crate::failure::Result;
+use crate::output::cell;
+use crate::terminal::print;
+
+use super::checks::node_alarms;
+use super::command_line::Asked;
+use super::listeners::{listener_line, listeners_json};
+use super::status::listed;
+
+pub(super) fn cluster_status(shell: &Shell, asked: &Asked) -> Result<()> {
+    let client = shell.client()?;
+    let overview = client.get("/api/overview")?;
+    let nodes = client.get("/api/nodes")?;
+    let flags = client.get("/api/feature-flags")?;
+    let alarms = node_alarms(shell)?;
+    if asked.option("formatter") == Some("json") {
+        let whole = cluster_json(&overview, &nodes, &flags, &alarms);
+        print(&format!("{whole}\n"));
+        return Ok(());
+    }
+    let name = overview["node"].as_str().unwrap_or_default();
+    asked.banner(&format!("Cluster status of node {name} ..."));
+    print(&cluster_text(&overview, &nodes, &flags, &alarms));
+    Ok(())
+}
+
+fn cluster_json(
+    overview: &Value,
+    nodes: &Value,
+    flags: &Value,
+    alarms: &[(String, &'static str)],
+) -> Value {
+    let nodes: Vec<&Value> = nodes.as_array().into_iter().flatten().collect();
+    let running = || {
+        let nodes = nodes.iter().copied();
+        nodes.filter(|node| node["running"] == json!(true))
+    };
+    let by_node = |fact: &dyn Fn(&Value) -> Value| -> Map<String, Value> {
+        running()
+            .map(|node| (cell(node.get("name")), fact(node)))
+            .collect()
+    };
+    let alarm = |(node, word): &(String, &str)| json!({"node": node, "resource": word});
+    json!({
+        "cluster_name": overview["cluster_name"],
+        "cluster_tags": [],
+        "disk_nodes": nodes.iter().map(|node| &node["name"]).collect::<Vec<_>>(),
+        "running_nodes": running().map(|node| &node["name"]).collect::<Vec<_>>(),
+        "alarms": alarms.iter().map(alarm).collect::<Vec<_>>(),
+        "partitions": {},
+        "listeners": by_node(&|node| json!(listeners_json(overview, &node["name"]))),
+        "cpu_cores": by_node(&|node| node["processors"].clone()),
+        "versions": by_node(&|node| json!({
+            "rabbitmq_name": "RabbitMQ",
+            "rabbitmq_version": node["rabbitmq_version"],
+            "erlang_version": node["erlang_version"],
+        })),
+        "maintenance_status": by_node(&|node| match node["being_drained"] == json!(true) {
+            true => json!("under maintenance"),
+            false => json!("not under maintenance"),
+        }),
+        "feature_flags": flags,
+    })
+}
+
+fn cluster_text(
+    overview: &Value,
+    nodes: &Value,
+    flags: &Value,
+    alarms: &[(String, &'static str)],
+) -> String {
+    let nodes: Vec<&Value> = nodes.as_array().into_iter().flatten().collect();
+    let lines = |line: &dyn Fn(&Value) -> Option<String>| -> String {
+        let lines: Vec<_> = nodes.iter().filter_map(|node| line(node)).collect();
+        lines.join("\n")
+    };
+    let name = |node: &Value| cell(node.get("name"));
+    let cores: u64 = nodes
+        .iter()
+        .filter_map(|node| node["processors"].as_u64())
+        .sum();
+    let alarms: Vec<Value> = alarms
+        .iter()
+        .map(|(node, word)| json!(format!("{word} alarm on node {node}")))
+        .collect();
+    let listeners = overview["listeners"].as_array().into_iter().flatten();
+    let listeners: String = listeners
+        .map(|open| {
+            format!(
+                "Node: {}, {}",
+                cell(open.get("node")),
+                listener_line(open).replacen('I', "i", 1)
+            )
+        })
+        .collect();
+    let flags: String = flags
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|flag| {
+            format!(
+                "Flag: {}, state: {}\n",
+                cell(flag.get("name")),
+                cell(flag.get("state"))
+            )
+        })
+        .collect();
+    format!(
+        "Basics\n\nCluster name: {}\nTotal CPU cores available cluster-wide: {cores}\n\n\
+         Disk Nodes\n\n{}\n\nRunning Nodes\n\n{}\n\nVersions\n\n{}\n\nAlarms\n\n{}\n\
+         Network Partitions\n\n(none)\n\nListeners\n\n{listeners}\nFeature flags\n\n{flags}",
+        cell(overview.get("cluster_name")),
+        lines(&|node| Some(name(node))),
+        lines(&|node| (node["running"] == json!(true)).then(|| name(node))),
+        lines(&|node| {
+            let version = cell(node.get("rabbitmq_version"));
+            (!version.is_empty()).then(|| format!("{}: RabbitMQ {version}", name(node)))
+        }),
+        listed(&json!(alarms)),
+    )
+}

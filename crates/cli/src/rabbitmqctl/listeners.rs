@@ -1,0 +1,69 @@
+//! Fetches and formats the listeners of nodes.
+
+use serde_json::{Value, json};
+
+use crate::command_context::Shell;
+use crate::failure::Result;
+
+/// What a listener is for, in a word of its protocol.
+fn purpose(protocol: &str) -> &'static str {
+    match protocol {
+        "amqp" => "AMQP 0-9-1",
+        "amqp/ssl" => "AMQP 0-9-1 over TLS",
+        "http" => "HTTP API",
+        "https" => "HTTP API over TLS (HTTPS)",
+        "http/prometheus" => "Prometheus exporter API over HTTP",
+        "clustering" => "inter-node communication",
+        _ => "unknown",
+    }
+}
+
+pub(super) fn listener_line(listener: &Value) -> String {
+    let address = listener["ip_address"].as_str().unwrap_or_default();
+    let address = match address.contains(':') {
+        true => format!("[{address}]"),
+        false => address.to_owned(),
+    };
+    let protocol = listener["protocol"].as_str().unwrap_or_default();
+    let (port, purpose) = (&listener["port"], purpose(protocol));
+    format!("Interface: {address}, port: {port}, protocol: {protocol}, purpose: {purpose}\n")
+}
+
+pub(super) fn listeners(shell: &Shell) -> Result<Vec<Value>> {
+    let mut overview = shell.client()?.get("/api/overview")?;
+    Ok(match overview["listeners"].take() {
+        Value::Array(listeners) => listeners,
+        _ => Vec::new(),
+    })
+}
+
+/// The listeners of one node.
+pub(super) fn listeners_json(overview: &Value, node: &Value) -> Vec<Value> {
+    let listeners = overview["listeners"].as_array().into_iter().flatten();
+    let of_node = listeners.filter(|listener| listener["node"] == *node);
+    of_node
+        .map(|listener| {
+            json!({
+                "node": node,
+                "port": listener["port"],
+                "protocol": listener["protocol"],
+                "interface": listener["ip_address"],
+                "purpose": purpose(listener["protocol"].as_str().unwrap_or_default()),
+            })
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listeners_read_as_people_know_them() {
+        let listener = json!({"ip_address": "::", "port": 5672, "protocol": "amqp"});
+        insta::assert_snapshot!(
+            listener_line(&listener),
+            @"Interface: [::], port: 5672, protocol: amqp, purpose: AMQP 0-9-1"
+        );
+    }
+}
