@@ -5,6 +5,8 @@
 //! is said that it waits for the next start.
 
 mod debounce;
+mod fingerprints;
+mod live_keys;
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +18,7 @@ use broker_core::Refusal;
 use broker_core::metadata::MetadataChange;
 use broker_core::policy::{PolicyOrigin, PolicyScope};
 use management::ReloadRequests;
-use settings::{Fingerprint, Loaded, PolicyFiles, Settings, SettingsError, Sources};
+use settings::{Loaded, PolicyFiles, Settings, SettingsError, Sources};
 use tls::{TlsAcceptor, TlsError};
 use tokio::sync::oneshot;
 
@@ -26,53 +28,8 @@ use crate::logging::LogLevel;
 use crate::vhost_defaults::VhostDefaults;
 use crate::{config_warnings, first_run, systemd, wiring};
 use debounce::Watched;
-
-/// Beginnings of the keys whose new value counts at once.
-const LIVE: &[&str] = &[
-    "auth.mechanisms",
-    "auth.loopback_users",
-    "auth.anonymous_",
-    "auth.failure_delay",
-    "disk.free_limit",
-    "flow.channel_flow",
-    "flow.blocked_notice",
-    "flow.clients",
-    "flow.users",
-    "flow.vhosts",
-    "limits.frame_max",
-    "limits.channel_max",
-    "limits.heartbeat",
-    "limits.max_connections",
-    "limits.handshake_timeout",
-    "limits.max_queues",
-    "limits.max_exchanges",
-    "limits.max_vhosts",
-    "log.level",
-    "management_tls.",
-    "memory.high_watermark",
-    "node.default_queue_type",
-    "policies.path",
-    "quorum.consumer_timeout",
-    "quorum.dead_letter_strategy",
-    "quorum.delayed_retry",
-    "quorum.delivery_limit",
-    "quorum.expire_anywhere",
-    "quorum.poison_loop_returns",
-    "quorum.relaxed_redeclaration",
-    "tls.certificate",
-    "tls.private_key",
-    "tls.key_password",
-    "tls.revocation_lists",
-    "tls.chain_depth_max",
-    "tls.client_",
-    "tls.minimum_version",
-    "tls.cipher_suites",
-    "shutdown.drain_timeout",
-];
-
-fn is_live(key: &str) -> bool {
-    LIVE.iter().any(|start| key.starts_with(start))
-}
+use fingerprints::{certificates_print, configuration_print, policies_print};
+use live_keys::{is_live, live_only};
 
 /// The parts of a running broker that take new settings.
 pub(crate) struct Parts {
@@ -431,47 +388,6 @@ impl<'a> Reload<'a> {
     }
 }
 
-/// The settings with what cannot change while the broker runs as it was.
-fn live_only(old: &Settings, new: &Settings) -> Settings {
-    let mut live = new.clone();
-    live.node = settings::Node {
-        default_queue_type: new.node.default_queue_type,
-        ..old.node.clone()
-    };
-    live.listeners = old.listeners.clone();
-    live.management = old.management.clone();
-    live.definitions = old.definitions.clone();
-    live.storage = old.storage.clone();
-    live.cluster = old.cluster.clone();
-    live.memory.producer_percent = old.memory.producer_percent;
-    live.flow = settings::Flow {
-        channel_flow: new.flow.channel_flow,
-        blocked_notice: new.flow.blocked_notice,
-        clients: new.flow.clients.clone(),
-        users: new.flow.users.clone(),
-        vhosts: new.flow.vhosts.clone(),
-        ..old.flow.clone()
-    };
-    live.log.format = old.log.format;
-    live.quorum.groups = old.quorum.groups;
-    live.limits.max_message_size = old.limits.max_message_size;
-    live.limits
-        .vhost_defaults
-        .clone_from(&old.limits.vhost_defaults);
-    live.auth = settings::Auth {
-        mechanisms: new.auth.mechanisms.clone(),
-        loopback_users: new.auth.loopback_users.clone(),
-        anonymous_user: new.auth.anonymous_user.clone(),
-        anonymous_password: new.auth.anonymous_password.clone(),
-        failure_delay: new.auth.failure_delay,
-        ..old.auth.clone()
-    };
-    live.tls.login_from = old.tls.login_from;
-    live.tls.login_san_type = old.tls.login_san_type;
-    live.tls.login_san_index = old.tls.login_san_index;
-    live
-}
-
 fn shown(files: &[PathBuf]) -> Vec<String> {
     files
         .iter()
@@ -504,32 +420,6 @@ fn holds_file_policies(broker: &Broker) -> bool {
         policies.any(|policy| policy.origin == PolicyOrigin::File)
             || vhost.defaults_origin() == PolicyOrigin::File
     })
-}
-
-fn configuration_print(sources: &Sources) -> Fingerprint {
-    match &sources.file {
-        Some(file) => Fingerprint::of_configuration(file),
-        None => Fingerprint::default(),
-    }
-}
-
-fn certificates_print(settings: &Settings) -> Fingerprint {
-    let options = [
-        wiring::tls_options(settings),
-        wiring::https_options(settings),
-    ];
-    let mut files: Vec<PathBuf> = Vec::new();
-    for options in options.iter().flatten() {
-        files.extend(options.watched_files());
-    }
-    Fingerprint::of_files(files.iter().map(PathBuf::as_path))
-}
-
-fn policies_print(settings: &Settings) -> Fingerprint {
-    match &settings.policies.path {
-        Some(path) => Fingerprint::of_policies(path),
-        None => Fingerprint::default(),
-    }
 }
 
 #[cfg(test)]

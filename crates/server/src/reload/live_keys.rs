@@ -1,0 +1,91 @@
+//! Decides which settings can change while the broker runs.
+
+use settings::Settings;
+
+/// Beginnings of the keys whose new value counts at once.
+const LIVE: &[&str] = &[
+    "auth.mechanisms",
+    "auth.loopback_users",
+    "auth.anonymous_",
+    "auth.failure_delay",
+    "disk.free_limit",
+    "flow.channel_flow",
+    "flow.blocked_notice",
+    "flow.clients",
+    "flow.users",
+    "flow.vhosts",
+    "limits.frame_max",
+    "limits.channel_max",
+    "limits.heartbeat",
+    "limits.max_connections",
+    "limits.handshake_timeout",
+    "limits.max_queues",
+    "limits.max_exchanges",
+    "limits.max_vhosts",
+    "log.level",
+    "management_tls.",
+    "memory.high_watermark",
+    "node.default_queue_type",
+    "policies.path",
+    "quorum.consumer_timeout",
+    "quorum.dead_letter_strategy",
+    "quorum.delayed_retry",
+    "quorum.delivery_limit",
+    "quorum.expire_anywhere",
+    "quorum.poison_loop_returns",
+    "quorum.relaxed_redeclaration",
+    "tls.certificate",
+    "tls.private_key",
+    "tls.key_password",
+    "tls.revocation_lists",
+    "tls.chain_depth_max",
+    "tls.client_",
+    "tls.minimum_version",
+    "tls.cipher_suites",
+    "shutdown.drain_timeout",
+];
+
+pub(super) fn is_live(key: &str) -> bool {
+    LIVE.iter().any(|start| key.starts_with(start))
+}
+
+/// The settings with what cannot change while the broker runs as it was.
+pub(super) fn live_only(old: &Settings, new: &Settings) -> Settings {
+    let mut live = new.clone();
+    live.node = settings::Node {
+        default_queue_type: new.node.default_queue_type,
+        ..old.node.clone()
+    };
+    live.listeners = old.listeners.clone();
+    live.management = old.management.clone();
+    live.definitions = old.definitions.clone();
+    live.storage = old.storage.clone();
+    live.cluster = old.cluster.clone();
+    live.memory.producer_percent = old.memory.producer_percent;
+    live.flow = settings::Flow {
+        channel_flow: new.flow.channel_flow,
+        blocked_notice: new.flow.blocked_notice,
+        clients: new.flow.clients.clone(),
+        users: new.flow.users.clone(),
+        vhosts: new.flow.vhosts.clone(),
+        ..old.flow.clone()
+    };
+    live.log.format = old.log.format;
+    live.quorum.groups = old.quorum.groups;
+    live.limits.max_message_size = old.limits.max_message_size;
+    live.limits
+        .vhost_defaults
+        .clone_from(&old.limits.vhost_defaults);
+    live.auth = settings::Auth {
+        mechanisms: new.auth.mechanisms.clone(),
+        loopback_users: new.auth.loopback_users.clone(),
+        anonymous_user: new.auth.anonymous_user.clone(),
+        anonymous_password: new.auth.anonymous_password.clone(),
+        failure_delay: new.auth.failure_delay,
+        ..old.auth.clone()
+    };
+    live.tls.login_from = old.tls.login_from;
+    live.tls.login_san_type = old.tls.login_san_type;
+    live.tls.login_san_index = old.tls.login_san_index;
+    live
+}
