@@ -224,12 +224,24 @@ impl PolicyBody {
     }
 }
 
-impl Declare {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
-        let vhost = shell.vhost();
-        let (what, path, body) = match &self.what {
-            What::Binding(bind) => return bind.bind(shell),
-            What::Queue {
+/// The request that declares an object.
+enum Declaration<'a> {
+    /// A binding, which the `bind` command creates.
+    Bind(&'a Bind),
+    /// A `PUT` of `body` to `path`. `what` names the object in messages.
+    Put {
+        what: String,
+        path: String,
+        body: Value,
+    },
+}
+
+impl What {
+    /// Builds the request that declares this object in `vhost`.
+    fn request(&self, vhost: &str) -> Result<Declaration<'_>> {
+        let (what, path, body) = match self {
+            Self::Binding(bind) => return Ok(Declaration::Bind(bind)),
+            Self::Queue {
                 named,
                 kind,
                 durable,
@@ -249,7 +261,7 @@ impl Declare {
                     body,
                 )
             }
-            What::Exchange {
+            Self::Exchange {
                 named,
                 kind,
                 durable,
@@ -265,54 +277,31 @@ impl Declare {
                 let path = api_path(["exchanges", vhost, exchange_in_path(name)]);
                 (format!("exchange '{name}'"), path, body)
             }
-            What::Vhost {
+            Self::Vhost {
                 named,
                 description,
                 tags,
                 default_queue_type,
             } => {
                 let name = named.get();
-                let mut body = json!({});
-                let given = [
-                    ("description", description.as_ref().map(|text| json!(text))),
-                    ("tags", (!tags.is_empty()).then(|| json!(tags))),
-                    (
-                        "default_queue_type",
-                        default_queue_type.as_ref().map(|kind| json!(kind)),
-                    ),
-                ];
-                for (key, value) in given {
-                    if let Some(value) = value {
-                        body[key] = value;
-                    }
-                }
+                let body = vhost_body(description.as_deref(), tags, default_queue_type.as_deref());
                 (
                     format!("virtual host '{name}'"),
                     api_path(["vhosts", name]),
                     body,
                 )
             }
-            What::User {
+            Self::User {
                 named,
                 secret,
                 password_hash,
                 tags,
             } => {
                 let name = named.get();
-                let mut body = json!({"tags": tags});
-                match (secret, password_hash) {
-                    (Some(secret), _) => body["password"] = json!(read_secret(secret)?),
-                    (None, Some(hash)) => body["password_hash"] = json!(hash),
-                    (None, None) => {
-                        return Err(Failure::usage("a user needs a password").next(
-                            "use --secret PASSWORD, --secret - (reads standard input) or \
-                             --password-hash HASH",
-                        ));
-                    }
-                }
+                let body = user_body(secret.as_deref(), password_hash.as_deref(), tags)?;
                 (format!("user '{name}'"), api_path(["users", name]), body)
             }
-            What::Permissions {
+            Self::Permissions {
                 user,
                 configure,
                 write,
@@ -326,7 +315,7 @@ impl Declare {
                     body,
                 )
             }
-            What::TopicPermissions {
+            Self::TopicPermissions {
                 user,
                 exchange,
                 write,
@@ -340,17 +329,17 @@ impl Declare {
                     body,
                 )
             }
-            What::Policy(policy) => {
+            Self::Policy(policy) => {
                 let name = policy.named.get();
                 let path = api_path(["policies", vhost, name]);
                 (format!("policy '{name}'"), path, policy.json()?)
             }
-            What::OperatorPolicy(policy) => {
+            Self::OperatorPolicy(policy) => {
                 let name = policy.named.get();
                 let path = api_path(["operator-policies", vhost, name]);
                 (format!("operator policy '{name}'"), path, policy.json()?)
             }
-            What::Parameter {
+            Self::Parameter {
                 component,
                 name,
                 value,
@@ -359,7 +348,7 @@ impl Declare {
                 let path = api_path(["parameters", component, vhost, name]);
                 (format!("parameter '{name}'"), path, json!({"value": value}))
             }
-            What::GlobalParameter { name, value } => {
+            Self::GlobalParameter { name, value } => {
                 let value: Value = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
                 let path = api_path(["global-parameters", name]);
                 (
@@ -368,7 +357,7 @@ impl Declare {
                     json!({"value": value}),
                 )
             }
-            What::VhostLimit { name, value } => {
+            Self::VhostLimit { name, value } => {
                 let path = api_path(["vhost-limits", vhost, name]);
                 (
                     format!("limit '{name}' of vhost '{vhost}'"),
@@ -376,7 +365,7 @@ impl Declare {
                     json!({"value": value}),
                 )
             }
-            What::UserLimit { user, name, value } => {
+            Self::UserLimit { user, name, value } => {
                 let path = api_path(["user-limits", user, name]);
                 (
                     format!("limit '{name}' of user '{user}'"),
@@ -384,6 +373,52 @@ impl Declare {
                     json!({"value": value}),
                 )
             }
+        };
+        Ok(Declaration::Put { what, path, body })
+    }
+}
+
+/// Returns the fields of a virtual host that were given.
+fn vhost_body(
+    description: Option<&str>,
+    tags: &[String],
+    default_queue_type: Option<&str>,
+) -> Value {
+    let mut body = json!({});
+    if let Some(description) = description {
+        body["description"] = json!(description);
+    }
+    if !tags.is_empty() {
+        body["tags"] = json!(tags);
+    }
+    if let Some(kind) = default_queue_type {
+        body["default_queue_type"] = json!(kind);
+    }
+    body
+}
+
+/// Returns the fields of a user, who needs either a password or its hash.
+fn user_body(secret: Option<&str>, password_hash: Option<&str>, tags: &[String]) -> Result<Value> {
+    let mut body = json!({"tags": tags});
+    match (secret, password_hash) {
+        (Some(secret), _) => body["password"] = json!(read_secret(secret)?),
+        (None, Some(hash)) => body["password_hash"] = json!(hash),
+        (None, None) => {
+            return Err(Failure::usage("a user needs a password").next(
+                "use --secret PASSWORD, --secret - (reads standard input) or \
+                             --password-hash HASH",
+            ));
+        }
+    }
+    Ok(body)
+}
+
+impl Declare {
+    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+        let vhost = shell.vhost();
+        let (what, path, body) = match self.what.request(vhost)? {
+            Declaration::Bind(bind) => return bind.bind(shell),
+            Declaration::Put { what, path, body } => (what, path, body),
         };
         put(shell, &what, &path, &body)?;
         if let What::Parameter {
