@@ -1,5 +1,15 @@
 //! Builds the paths of the HTTP API from names.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Every character that is not unreserved.
+// rfc 3986, section 2.3
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
 /// A path under `/api` of these segments, each percent-encoded.
 pub fn api_path<S: AsRef<str>>(segments: impl IntoIterator<Item = S>) -> String {
     let mut path = String::from("/api");
@@ -11,17 +21,8 @@ pub fn api_path<S: AsRef<str>>(segments: impl IntoIterator<Item = S>) -> String 
 }
 
 /// Percent-encodes a segment of a path or a value of a query.
-// rfc 3986, section 2.3
 pub fn encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for octet in text.bytes() {
-        if octet.is_ascii_alphanumeric() || b"-._~".contains(&octet) {
-            encoded.push(char::from(octet));
-        } else {
-            encoded.push_str(&format!("%{octet:02X}"));
-        }
-    }
-    encoded
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use axum::extract::Request;
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The public name of the exchange whose name is empty.
 pub(crate) const DEFAULT_EXCHANGE: &str = "amq.default";
@@ -62,36 +63,17 @@ pub(crate) fn exchange_name(in_path: &str) -> &str {
     }
 }
 
-/// Percent-encodes a path segment.
-pub(crate) fn encoded_segment(text: &str) -> String {
-    encode(
-        text,
-        |octet| octet.is_ascii_alphanumeric() || b"-._~".contains(&octet),
-        false,
-    )
-}
-
 /// Encodes as forms do: a space is a plus.
 // rabbitmq: properties_key; a tilde separates its parts, so it is encoded too
 pub(crate) fn form_encoded(text: &str) -> String {
-    encode(
-        text,
-        |octet| octet.is_ascii_alphanumeric() || b"-._".contains(&octet),
-        true,
-    )
-}
-
-fn encode(text: &str, is_plain: impl Fn(u8) -> bool, plus_for_space: bool) -> String {
-    use std::fmt::Write;
-    let mut encoded = String::with_capacity(text.len());
-    for octet in text.bytes() {
-        match octet {
-            b' ' if plus_for_space => encoded.push('+'),
-            octet if is_plain(octet) => encoded.push(char::from(octet)),
-            octet => write!(encoded, "%{octet:02X}").expect("a string takes any text"),
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b' ');
+    utf8_percent_encode(text, ESCAPED)
+        .to_string()
+        .replace(' ', "+")
 }
 
 #[cfg(test)]
@@ -127,6 +109,6 @@ mod tests {
     #[test]
     fn binding_keys_are_encoded_as_in_forms() {
         assert_eq!(form_encoded("a.b/c d#~"), "a.b%2Fc+d%23%7E");
-        assert_eq!(encoded_segment("a.b%2Fc+d~x"), "a.b%252Fc%2Bd~x");
+        assert_eq!(management_api::encoded("a.b%2Fc+d~x"), "a.b%252Fc%2Bd~x");
     }
 }

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use percent_encoding::percent_decode_str;
+
 const PORT: u16 = 5672;
 const PORT_TLS: u16 = 5671;
 
@@ -128,20 +130,18 @@ fn vhost_of(path: &str) -> Result<String, UriFault> {
 }
 
 fn percent_decoded(text: &str) -> Result<String, UriFault> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((plain, behind)) = rest.split_once('%') {
-        bytes.extend_from_slice(plain.as_bytes());
-        let code = behind.get(..2).unwrap_or(behind);
-        let octet = u8::from_str_radix(code, 16)
-            .ok()
-            .filter(|_| code.len() == 2)
-            .ok_or_else(|| UriFault::Percent(code.to_owned()))?;
-        bytes.push(octet);
-        rest = &behind[2..];
+    // The decoder would keep a malformed escape as it is.
+    for (at, _) in text.match_indices('%') {
+        let rest = &text[at + 1..];
+        let code = rest.get(..2).unwrap_or(rest);
+        if code.len() != 2 || !code.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(UriFault::Percent(code.to_owned()));
+        }
     }
-    bytes.extend_from_slice(rest.as_bytes());
-    String::from_utf8(bytes).map_err(|_| UriFault::Percent(text.to_owned()))
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded
+        .map(String::from)
+        .map_err(|_| UriFault::Percent(text.to_owned()))
 }
 
 #[cfg(test)]

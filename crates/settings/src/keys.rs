@@ -3,6 +3,7 @@
 
 use serde::Serialize;
 use serde_yaml::Value;
+use strsim::osa_distance;
 
 use crate::key_path::{KeyPath, Step};
 use crate::sections::{FlowClient, FlowUser, FlowVhost, Settings, VhostLimits};
@@ -129,7 +130,7 @@ impl Keys {
                 right.matches('.').count() == wrong.matches('.').count()
                     && is_near(wrong_word, last_word(right))
             })
-            .map(|right| (edits(wrong, right), right))
+            .map(|right| (osa_distance(wrong, right), right))
             .filter(|(edits, right)| *edits <= right.len() / EDITS_PER_LETTERS)
             .min();
         if let Some((_, right)) = by_path {
@@ -138,7 +139,7 @@ impl Keys {
         candidates
             .iter()
             .filter(|right| is_near(wrong_word, last_word(right)))
-            .min_by_key(|right| edits(wrong_word, last_word(right)))
+            .min_by_key(|right| osa_distance(wrong_word, last_word(right)))
             .cloned()
     }
 }
@@ -157,7 +158,7 @@ pub(crate) fn nearest_word<'a>(
     }
     words
         .filter(|right| is_near(wrong, right))
-        .min_by_key(|right| edits(wrong, right))
+        .min_by_key(|right| osa_distance(wrong, right))
         .map(str::to_owned)
 }
 
@@ -166,27 +167,5 @@ fn last_word(path: &str) -> &str {
 }
 
 fn is_near(wrong: &str, right: &str) -> bool {
-    edits(wrong, right) <= right.len() / EDITS_PER_LETTERS
-}
-
-/// Insertions, deletions, replacements and swaps of neighbours between two words.
-fn edits(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    // `table[i][j]`: edits between the first i letters of a and the first j of b.
-    let mut table = vec![vec![0; b.len() + 1]; a.len() + 1];
-    for i in 0..=a.len() {
-        for j in 0..=b.len() {
-            if i == 0 || j == 0 {
-                table[i][j] = i + j;
-                continue;
-            }
-            let replaced = table[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut least = replaced.min(table[i - 1][j] + 1).min(table[i][j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                least = least.min(table[i - 2][j - 2] + 1);
-            }
-            table[i][j] = least;
-        }
-    }
-    table[a.len()][b.len()]
+    osa_distance(wrong, right) <= right.len() / EDITS_PER_LETTERS
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use unicode_width::UnicodeWidthStr;
+
 use super::borders::{Line, TableStyle};
 use super::escape;
 
@@ -50,7 +52,7 @@ impl Table {
         let draw = |[left, fill, separator, right]: Line, row: &[String]| {
             let cells = widths.iter().enumerate().map(|(column, width)| {
                 let cell = Self::cell(row, column);
-                let padding = fill.repeat(width - cell.chars().count() + 1);
+                let padding = fill.repeat(width - cell.width() + 1);
                 format!("{fill}{cell}{padding}")
             });
             let cells = cells.collect::<Vec<_>>().join(separator);
@@ -71,7 +73,7 @@ impl Table {
     fn widths(&self) -> Vec<usize> {
         let width = |column: usize| {
             let lines = self.heads.iter().chain(&self.rows);
-            let widths = lines.map(|row| Self::cell(row, column).chars().count());
+            let widths = lines.map(|row| Self::cell(row, column).width());
             widths.max().unwrap_or_default()
         };
         (0..self.columns).map(width).collect()
@@ -109,7 +111,7 @@ impl fmt::Display for Table {
                 if column > 0 {
                     line.push_str(GAP);
                 }
-                let blanks = " ".repeat(width - cell.chars().count());
+                let blanks = " ".repeat(width - cell.width());
                 match numeric {
                     true => line.extend([blanks.as_str(), cell]),
                     false => line.extend([cell, blanks.as_str()]),
@@ -118,5 +120,17 @@ impl fmt::Display for Table {
             writeln!(f, "{}", line.trim_end())?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let mut table = Table::new(["NAME", "TYPE"]);
+        table.push(["注文", "quorum"]);
+        assert_eq!(table.to_string(), "NAME  TYPE\n注文  quorum\n");
     }
 }

@@ -7,7 +7,7 @@ use broker_core::metadata::{Destination, MetadataChange, Vhost};
 use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
 use broker_core::{ExchangeName, QueueName, Refusal, VhostName};
-use management_api::Binding;
+use management_api::{Binding, encoded};
 
 use super::{GET, GET_DELETE, GET_POST, Paths, resource};
 use crate::access::Caller;
@@ -17,7 +17,7 @@ use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
-use crate::paths::{encoded_segment, exchange_name, form_encoded};
+use crate::paths::{exchange_name, form_encoded};
 use crate::render;
 use crate::state::Api;
 
@@ -210,7 +210,7 @@ async fn bind(
     let location = format!(
         "{}/{}",
         form_encoded(destination.name()),
-        encoded_segment(&properties_key)
+        encoded(&properties_key)
     );
     let location = HeaderValue::try_from(location).map_err(|error| {
         ApiError::Broken(format!(

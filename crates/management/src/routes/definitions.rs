@@ -12,7 +12,7 @@ use broker_core::definitions::{
 };
 use broker_core::metadata::MetadataChange;
 use broker_core::{Refusal, UserName, VhostName};
-use management_api::ImportItem;
+use management_api::{ImportItem, encoded};
 
 use super::{GET_POST, Paths, resource};
 use crate::access::Administrator;
@@ -22,7 +22,6 @@ use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
-use crate::paths::encoded_segment;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
@@ -220,11 +219,7 @@ async fn apply(api: &Api, plan: ImportPlan, wants_report: bool) -> Result<Respon
     };
     if !skipped.is_empty() {
         let names = skipped.iter().map(|(vhost, queue)| {
-            format!(
-                "{}/{}",
-                encoded_segment(vhost.as_str()),
-                encoded_segment(queue.as_str())
-            )
+            format!("{}/{}", encoded(vhost.as_str()), encoded(queue.as_str()))
         });
         let names = names.collect::<Vec<_>>().join(",");
         let names = HeaderValue::try_from(names).map_err(|error| {

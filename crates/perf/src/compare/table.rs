@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use unicode_width::UnicodeWidthStr;
+
 use super::ratios::{FigureComparison, Spread};
 use super::{Comparison, ScenarioResult};
 
@@ -18,7 +20,7 @@ pub(crate) fn plain(comparison: &Comparison) -> String {
             let cells: Vec<String> = row
                 .iter()
                 .zip(&widths)
-                .map(|(cell, width)| format!("{cell:<width$}"))
+                .map(|(cell, width)| format!("{cell}{}", " ".repeat(width - cell.width())))
                 .collect();
             text += format!("  {}", cells.join("   ")).trim_end();
             text.push('\n');
@@ -108,7 +110,7 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     (0..columns)
         .map(|column| {
             let cells = rows.iter().filter_map(|row| row.get(column));
-            cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
+            cells.map(|cell| cell.width()).max().unwrap_or(0)
         })
         .collect()
 }
