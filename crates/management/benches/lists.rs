@@ -2,19 +2,19 @@
 //!
 //! Two sizes, five questions each; prints the median and the slowest of some rounds.
 
+#[path = "../tests/test_broker/mod.rs"]
+mod test_broker;
+
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use auth::{
-    AuthPolicy, Authenticator, HashedPassword, HashingAlgorithm, UserDirectory, UserRecord,
-};
-use broker::{Broker, BrokerOptions, Outbox, Outgoing, Publish, SessionOptions};
-use broker_core::metadata::{MetadataChange, QueueDeclaration, beginning};
-use broker_core::{QueueName, UserName, VhostName};
-use management::{Management, ManagementOptions};
+use broker::{Broker, Publish};
+use broker_core::metadata::{MetadataChange, QueueDeclaration};
+use broker_core::{QueueName, VhostName};
+use management::ManagementOptions;
 use tokio_util::sync::CancellationToken;
 
 const ROUNDS: usize = 15;
@@ -35,28 +35,6 @@ const QUESTIONS: [(&str, &str); 5] = [
         "/api/queues?columns=name,messages,consumers",
     ),
 ];
-
-struct Directory(Broker);
-
-impl UserDirectory for Directory {
-    fn user(&self, name: &str) -> Option<UserRecord> {
-        let metadata = self.0.metadata();
-        let record = metadata.user(&UserName::new(name))?;
-        Some(UserRecord {
-            password_hash: record.password_hash.clone(),
-            hashing_algorithm: record.hashing_algorithm.clone(),
-            tags: record.tags.clone(),
-        })
-    }
-}
-
-struct Nowhere;
-
-impl Outbox for Nowhere {
-    fn push(&self, _channel: u16, _out: &[Outgoing<'_>]) -> usize {
-        0
-    }
-}
 
 fn main() {
     // Cargo's test runner asks benches to list themselves.
@@ -83,29 +61,13 @@ fn main() {
 }
 
 async fn set_up(dir: &std::path::Path, size: usize) -> (Broker, SocketAddr) {
-    let broker = Broker::open(BrokerOptions::new(dir))
-        .await
-        .expect("a broker");
-    let (user, vhost) = (UserName::new("guest"), VhostName::new("/"));
-    let hash = HashedPassword::new(HashingAlgorithm::default(), b"guest");
-    let algorithm = HashingAlgorithm::default().name();
-    let changes = beginning(&vhost, &user, hash.to_string().into(), algorithm.into());
-    for change in changes {
-        broker.apply(&change).await.expect("a change");
-    }
+    let broker = test_broker::open(dir).await;
     let declared = (0..size).map(|number| declare(&broker, number));
     for part in declared.collect::<Vec<_>>().chunks_mut(1_000) {
         futures::future::join_all(part.iter_mut()).await;
     }
-    let directory = Arc::new(Directory(broker.clone()));
-    let authenticator = Authenticator::new(AuthPolicy::default(), directory);
-    let options = ManagementOptions::new("bench@here");
-    let management = Management::new(broker.clone(), authenticator, options);
-    let server = management
-        .bind_api(SocketAddr::from(([127, 0, 0, 1], 0)))
-        .expect("a port");
-    let api = server.local_addr().expect("an address");
-    tokio::spawn(server.serve(CancellationToken::new()));
+    let management = test_broker::management(&broker, ManagementOptions::new("bench@here"));
+    let (api, _metrics) = test_broker::serve(&management, &CancellationToken::new());
     (broker, api)
 }
 
@@ -136,21 +98,8 @@ fn declare(broker: &Broker, number: usize) -> std::pin::Pin<Box<dyn Future<Outpu
 
 /// Publishes to one queue after the other; answers how many messages.
 async fn publish(broker: Broker, size: usize, stop: Arc<AtomicBool>) -> u64 {
-    let here = SocketAddr::from(([127, 0, 0, 1], 1));
     let session = broker
-        .open_session(SessionOptions {
-            tls: None,
-            user: UserName::new("guest"),
-            vhost: VhostName::new("/"),
-            peer: here,
-            local: here,
-            client_properties: amqp::Table::default(),
-            outbox: Arc::new(Nowhere),
-            channel_max: 1,
-            frame_max: 131_072,
-            heartbeat_s: 0,
-            mechanism: "PLAIN".into(),
-        })
+        .open_session(test_broker::session_options(1))
         .expect("a session");
     let mut channel = session.open_channel(1).expect("a channel");
     let properties = amqp::PropertiesBuilder::new().build();

@@ -10,3 +10,5 @@ mod rabbitmqadmin;
 mod rabbitmqctl;
 mod self_signed;
 mod support;
+#[path = "../../../management/tests/test_broker/mod.rs"]
+mod test_broker;

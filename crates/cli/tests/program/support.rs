@@ -3,20 +3,16 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{
-    AuthPolicy, Authenticator, HashedPassword, HashingAlgorithm, UserDirectory, UserRecord,
-};
-use broker::{Broker, BrokerOptions, Outbox, Outgoing, Session, SessionOptions, Signal};
-use broker_core::metadata::beginning;
-use broker_core::{UserName, VhostName};
-use management::{ListenerInfo, Management, ManagementOptions};
+use broker::{Broker, Session, Signal};
+use management::{Management, ManagementOptions};
 use management_api::{Client, ClientOptions};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::test_broker;
 
 /// Longest wait for what the broker tells a client.
 const TOLD_MAX: Duration = Duration::from_secs(30);
@@ -33,28 +29,19 @@ pub(crate) struct Stage {
     runtime: Runtime,
 }
 
-struct Directory(Broker);
-
-impl UserDirectory for Directory {
-    fn user(&self, name: &str) -> Option<UserRecord> {
-        let metadata = self.0.metadata();
-        let record = metadata.user(&UserName::new(name))?;
-        Some(UserRecord {
-            password_hash: record.password_hash.clone(),
-            hashing_algorithm: record.hashing_algorithm.clone(),
-            tags: record.tags.clone(),
-        })
-    }
-}
-
 impl Stage {
     /// A broker with vhost `/` and user guest, who may do everything.
     pub(crate) fn set() -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let dir = tempfile::tempdir().expect("a folder");
         let shutdown = CancellationToken::new();
-        let (broker, management, api, metrics) =
-            runtime.block_on(serve(dir.path(), shutdown.clone()));
+        let broker = runtime.block_on(test_broker::open(&dir.path().join("data")));
+        let mut options = ManagementOptions::new("rabbit@test");
+        options.data_dir = dir.path().to_owned();
+        let entered = runtime.enter();
+        let management = test_broker::management(&broker, options);
+        let (api, metrics) = test_broker::serve(&management, &shutdown);
+        drop(entered);
         Self {
             api,
             metrics,
@@ -102,20 +89,9 @@ impl Stage {
 
     /// A client's connection, from this port of its side.
     pub(crate) fn connect(&self, peer_port: u16) -> Session {
-        let here = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let session = self.broker.open_session(SessionOptions {
-            user: UserName::new("guest"),
-            vhost: VhostName::new("/"),
-            peer: here(peer_port),
-            local: here(5672),
-            client_properties: amqp::Table::default(),
-            outbox: Arc::new(Nowhere),
-            channel_max: 2047,
-            frame_max: 131_072,
-            heartbeat_s: 60,
-            mechanism: "PLAIN".into(),
-            tls: None,
-        });
+        let session = self
+            .broker
+            .open_session(test_broker::session_options(peer_port));
         session.expect("a session")
     }
 
@@ -147,58 +123,6 @@ impl Stage {
             .current_dir(self.dir.path())
             .stdin(Stdio::null());
         command
-    }
-}
-
-/// Takes everything and keeps nothing.
-struct Nowhere;
-
-impl Outbox for Nowhere {
-    fn push(&self, _channel: u16, _out: &[Outgoing<'_>]) -> usize {
-        0
-    }
-}
-
-async fn serve(
-    dir: &Path,
-    shutdown: CancellationToken,
-) -> (Broker, Management, SocketAddr, SocketAddr) {
-    let broker = Broker::open(BrokerOptions::new(dir.join("data")))
-        .await
-        .expect("a broker");
-    populate(&broker).await;
-    let directory = Arc::new(Directory(broker.clone()));
-    let authenticator = Authenticator::new(AuthPolicy::default(), directory);
-    let mut options = ManagementOptions::new("rabbit@test");
-    options.data_dir = dir.to_owned();
-    let management = Management::new(broker.clone(), authenticator, options);
-    let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
-    let server = management.bind_api(any_port).expect("a port");
-    let for_machines = management.bind_metrics(any_port).expect("a port");
-    let api = server.local_addr().expect("an address");
-    let metrics = for_machines.local_addr().expect("an address");
-    management.announce(vec![
-        ListenerInfo {
-            protocol: "amqp",
-            address: SocketAddr::from(([127, 0, 0, 1], 5672)),
-        },
-        ListenerInfo {
-            protocol: "http",
-            address: api,
-        },
-    ]);
-    tokio::spawn(server.serve(shutdown.clone()));
-    tokio::spawn(for_machines.serve(shutdown));
-    (broker, management, api, metrics)
-}
-
-async fn populate(broker: &Broker) {
-    let (user, vhost) = (UserName::new("guest"), VhostName::new("/"));
-    let hash = HashedPassword::new(HashingAlgorithm::default(), b"guest");
-    let algorithm = HashingAlgorithm::default().name();
-    let changes = beginning(&vhost, &user, hash.to_string().into(), algorithm.into());
-    for change in changes {
-        broker.apply(&change).await.expect("a change");
     }
 }
 

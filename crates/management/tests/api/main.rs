@@ -13,6 +13,8 @@ mod lists;
 mod messages;
 mod metrics;
 mod support;
+#[path = "../test_broker/mod.rs"]
+mod test_broker;
 mod topology;
 mod vhosts;
 mod web_ui;

@@ -2,24 +2,20 @@
 
 use std::io::Read;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{
-    AuthPolicy, Authenticator, HashedPassword, HashingAlgorithm, UserDirectory, UserRecord,
-};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use broker::{Broker, BrokerOptions, Outbox, Outgoing, Session, SessionOptions};
-use broker_core::metadata::beginning;
-use broker_core::{UserName, VhostName};
+use broker::{Broker, Session, SessionOptions};
 use flate2::read::GzDecoder;
-use management::{ListenerInfo, Management, ManagementOptions};
+use management::ManagementOptions;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::test_broker;
 
 pub(crate) const NODE: &str = "rabbit@test";
 
@@ -32,58 +28,21 @@ pub(crate) struct Stage {
     _dir: TempDir,
 }
 
-struct Directory(Broker);
-
-impl UserDirectory for Directory {
-    fn user(&self, name: &str) -> Option<UserRecord> {
-        let metadata = self.0.metadata();
-        let record = metadata.user(&UserName::new(name))?;
-        Some(UserRecord {
-            password_hash: record.password_hash.clone(),
-            hashing_algorithm: record.hashing_algorithm.clone(),
-            tags: record.tags.clone(),
-        })
-    }
-}
-
 impl Stage {
     /// A broker with vhost `/` and user guest, who may do everything.
     pub(crate) async fn set() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let broker = Broker::open(BrokerOptions::new(dir.path()))
-            .await
-            .expect("a broker");
-        populate(&broker).await;
-        let authenticator =
-            Authenticator::new(AuthPolicy::default(), Arc::new(Directory(broker.clone())));
+        let broker = test_broker::open(dir.path()).await;
         let mut options = ManagementOptions::new(NODE);
         options.data_dir = dir.path().to_owned();
         options.cors.allow_origins = vec!["https://allowed.example".into()];
-        let management = Management::new(broker.clone(), authenticator, options);
-        let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
-        let api = management.bind_api(anywhere).expect("a port");
-        let metrics = management.bind_metrics(anywhere).expect("a port");
-        let addresses = (
-            api.local_addr().expect("an address"),
-            metrics.local_addr().expect("an address"),
-        );
-        management.announce(vec![
-            ListenerInfo {
-                protocol: "amqp",
-                address: SocketAddr::from(([127, 0, 0, 1], 5672)),
-            },
-            ListenerInfo {
-                protocol: "http",
-                address: addresses.0,
-            },
-        ]);
+        let management = test_broker::management(&broker, options);
         let shutdown = CancellationToken::new();
-        tokio::spawn(api.serve(shutdown.clone()));
-        tokio::spawn(metrics.serve(shutdown.clone()));
+        let (api, metrics) = test_broker::serve(&management, &shutdown);
         Self {
             broker,
-            api: addresses.0,
-            metrics: addresses.1,
+            api,
+            metrics,
             _shutdown: shutdown.drop_guard(),
             _dir: dir,
         }
@@ -137,40 +96,12 @@ impl Stage {
     /// Opens a session as a client on the network would.
     pub(crate) fn connect(&self, peer_port: u16) -> Session {
         let session = self.broker.open_session(SessionOptions {
-            user: UserName::new("guest"),
-            vhost: VhostName::new("/"),
-            peer: SocketAddr::from(([127, 0, 0, 1], peer_port)),
-            local: SocketAddr::from(([127, 0, 0, 1], 5672)),
             client_properties: [("connection_name", amqp::Value::from("story"))]
                 .into_iter()
                 .collect(),
-            outbox: Arc::new(Nowhere),
-            channel_max: 2047,
-            frame_max: 131_072,
-            heartbeat_s: 60,
-            mechanism: "PLAIN".into(),
-            tls: None,
+            ..test_broker::session_options(peer_port)
         });
         session.expect("a session")
-    }
-}
-
-/// Takes everything and keeps nothing.
-struct Nowhere;
-
-impl Outbox for Nowhere {
-    fn push(&self, _channel: u16, _out: &[Outgoing<'_>]) -> usize {
-        0
-    }
-}
-
-async fn populate(broker: &Broker) {
-    let (user, vhost) = (UserName::new("guest"), VhostName::new("/"));
-    let hash = HashedPassword::new(HashingAlgorithm::default(), b"guest");
-    let algorithm = HashingAlgorithm::default().name();
-    let changes = beginning(&vhost, &user, hash.to_string().into(), algorithm.into());
-    for change in changes {
-        broker.apply(&change).await.expect("a change");
     }
 }
 
