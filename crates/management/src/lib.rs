@@ -21,6 +21,7 @@ mod memory_breakdown;
 mod memory_budget;
 mod methods;
 mod name_filter;
+mod operation_spec;
 mod operator_access;
 mod options;
 mod path_params;

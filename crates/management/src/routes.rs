@@ -33,24 +33,16 @@ use axum::Router;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, options};
+use axum::routing::options;
 use broker_core::metadata::Outcome;
 
 use crate::error::ApiError;
 use crate::methods::Methods;
+use crate::operation_spec::OperationSpec;
 use crate::state::Api;
 
-const GET: &str = "HEAD, GET, OPTIONS";
-const GET_PUT: &str = "HEAD, GET, PUT, OPTIONS";
-const GET_PUT_DELETE: &str = "HEAD, GET, PUT, DELETE, OPTIONS";
-const GET_DELETE: &str = "HEAD, GET, DELETE, OPTIONS";
-const GET_POST: &str = "HEAD, GET, POST, OPTIONS";
-const GET_POST_DELETE: &str = "GET, POST, DELETE, OPTIONS";
-const POST_DELETE: &str = "POST, DELETE, OPTIONS";
-const PUT_DELETE: &str = "PUT, DELETE, OPTIONS";
-const PUT: &str = "PUT, OPTIONS";
-const POST: &str = "POST, OPTIONS";
-const DELETE: &str = "DELETE, OPTIONS";
+/// The `allow` header of a path that does not exist.
+const ALLOW_NOT_FOUND: &str = "HEAD, GET, OPTIONS";
 
 /// All resources of the API.
 fn all() -> Paths {
@@ -115,8 +107,8 @@ pub(crate) fn api(state: Api) -> Router {
 /// Resources with their paths: served, and listed for those who describe the API.
 pub(crate) struct Paths {
     router: Router<Api>,
-    /// Paths below `/api` with what they allow.
-    listed: Vec<(&'static str, &'static str)>,
+    /// Paths below `/api` with their operations.
+    listed: Vec<(&'static str, Vec<OperationSpec>)>,
 }
 
 impl Paths {
@@ -127,9 +119,21 @@ impl Paths {
         }
     }
 
-    pub(crate) fn route(mut self, path: &'static str, resource: Resource) -> Self {
-        self.router = self.router.route(path, resource.methods);
-        self.listed.push((path, resource.allow));
+    /// Adds a path with its methods and `OPTIONS`. Every response has the `allow` header.
+    // rabbitmq: OPTIONS needs no login, a wrong method is refused before the login
+    pub(crate) fn route(mut self, path: &'static str, methods: Methods) -> Self {
+        let allow = methods.allow_header();
+        let with_allow = move |mut response: Response| {
+            response.headers_mut().insert(header::ALLOW, allow.clone());
+            std::future::ready(response)
+        };
+        let (handlers, operations) = methods.into_parts();
+        let handlers = handlers
+            .merge(options(|| async { StatusCode::OK }))
+            .fallback(|| async { StatusCode::METHOD_NOT_ALLOWED })
+            .layer(middleware::map_response(with_allow));
+        self.router = self.router.route(path, handlers);
+        self.listed.push((path, operations));
         self
     }
 
@@ -147,34 +151,11 @@ impl Paths {
     }
 }
 
-/// One resource: its methods and what it says of them.
-pub(crate) struct Resource {
-    allow: &'static str,
-    methods: MethodRouter<Api>,
-}
-
-/// One resource: its methods, `OPTIONS` among them, and the `allow` header on every answer.
-// rabbitmq: OPTIONS needs no login, a wrong method is refused before the login
-fn resource(allow: &'static str, methods: Methods) -> Resource {
-    let with_allow = move |mut response: Response| async move {
-        response
-            .headers_mut()
-            .insert(header::ALLOW, HeaderValue::from_static(allow));
-        response
-    };
-    let methods = methods
-        .into_router()
-        .merge(options(|| async { StatusCode::OK }))
-        .fallback(|| async { StatusCode::METHOD_NOT_ALLOWED })
-        .layer(middleware::map_response(with_allow));
-    Resource { allow, methods }
-}
-
 async fn nothing_here() -> Response {
     let mut response = ApiError::ObjectNotFound.into_response();
     response
         .headers_mut()
-        .insert(header::ALLOW, HeaderValue::from_static(GET));
+        .insert(header::ALLOW, HeaderValue::from_static(ALLOW_NOT_FOUND));
     response
 }
 

@@ -6,7 +6,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use broker::{Backup, BackupError};
 
-use super::{POST, Paths, resource};
+use super::Paths;
 use crate::access::Administrator;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -14,7 +14,7 @@ use crate::methods::post;
 use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
-    Paths::new().route("/backup", resource(POST, post(backup)))
+    Paths::new().route("/backup", post(backup))
 }
 
 /// A failure during the transfer ends the response before its announced length.

@@ -9,7 +9,7 @@ use broker_core::refusal::Permission;
 use broker_core::{ExchangeName, QueueName, Refusal, VhostName};
 use management_api::{Binding, encoded};
 
-use super::{GET, GET_DELETE, GET_POST, Paths, resource};
+use super::Paths;
 use crate::access::Caller;
 use crate::blocking::apart;
 use crate::body::Body;
@@ -23,15 +23,18 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/bindings", resource(GET, get(list)))
-        .route("/bindings/{vhost}", resource(GET, get(list_of_vhost)))
+        .route("/bindings", get(list).returns_list::<Binding>())
+        .route(
+            "/bindings/{vhost}",
+            get(list_of_vhost).returns_list::<Binding>(),
+        )
         .route(
             "/bindings/{vhost}/e/{source}/{kind}/{destination}",
-            resource(GET_POST, get(between).post(bind)),
+            get(between).post(bind),
         )
         .route(
             "/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}",
-            resource(GET_DELETE, get(one).delete(unbind)),
+            get(one).delete(unbind),
         )
 }
 

@@ -5,11 +5,11 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use broker::observe::{ChannelView, ConnectionView};
 use broker_core::{Refusal, VhostName};
-use management_api::REASON_HEADER;
+use management_api::{Connection, REASON_HEADER, UserConnection};
 use serde_json::{Value, json};
 
+use super::Paths;
 use super::consumers;
-use super::{GET, GET_DELETE, Paths, resource};
 use crate::access::Caller;
 use crate::blocking::apart;
 use crate::error::{ApiError, Result};
@@ -23,31 +23,41 @@ use crate::time::now_ms;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/connections", resource(GET, get(connections)))
+        .route(
+            "/connections",
+            get(connections).returns_pages::<Connection>(),
+        )
         .route(
             "/connections/{name}",
-            resource(GET_DELETE, get(connection).delete(close_connection)),
+            get(connection)
+                .returns::<Connection>()
+                .delete(close_connection),
         )
         .route(
             "/connections/{name}/channels",
-            resource(GET, get(channels_of_connection)),
+            get(channels_of_connection).returns_list::<management_api::Channel>(),
         )
         .route(
             "/connections/username/{user}",
-            resource(
-                GET_DELETE,
-                get(connections_of_user).delete(close_connections_of_user),
-            ),
+            get(connections_of_user)
+                .returns_list::<UserConnection>()
+                .delete(close_connections_of_user),
         )
         .route(
             "/vhosts/{vhost}/connections",
-            resource(GET, get(connections_of_vhost)),
+            get(connections_of_vhost).returns_pages::<Connection>(),
         )
-        .route("/channels", resource(GET, get(channels)))
-        .route("/channels/{name}", resource(GET, get(channel)))
+        .route(
+            "/channels",
+            get(channels).returns_pages::<management_api::Channel>(),
+        )
+        .route(
+            "/channels/{name}",
+            get(channel).returns::<management_api::Channel>(),
+        )
         .route(
             "/vhosts/{vhost}/channels",
-            resource(GET, get(channels_of_vhost)),
+            get(channels_of_vhost).returns_pages::<management_api::Channel>(),
         )
 }
 

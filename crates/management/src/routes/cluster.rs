@@ -8,7 +8,7 @@ use axum::response::Response;
 use broker::observe::RosterFault;
 use serde_json::{Value, json};
 
-use super::{GET, PUT_DELETE, Paths, resource};
+use super::Paths;
 use crate::access::{Administrator, Monitor};
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -19,11 +19,8 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/cluster/nodes", resource(GET, get(list)))
-        .route(
-            "/cluster/nodes/{node}",
-            resource(PUT_DELETE, put(join).delete(forget)),
-        )
+        .route("/cluster/nodes", get(list))
+        .route("/cluster/nodes/{node}", put(join).delete(forget))
 }
 
 async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response {

@@ -11,7 +11,7 @@ use management_api::Consumer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{GET, Paths, resource};
+use super::Paths;
 use crate::access::Caller;
 use crate::blocking::apart;
 use crate::error::Result;
@@ -24,8 +24,11 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/consumers", resource(GET, get(consumers)))
-        .route("/consumers/{vhost}", resource(GET, get(consumers_of_vhost)))
+        .route("/consumers", get(consumers).returns_list::<Consumer>())
+        .route(
+            "/consumers/{vhost}",
+            get(consumers_of_vhost).returns_list::<Consumer>(),
+        )
 }
 
 /// What one node tells of a consumer.

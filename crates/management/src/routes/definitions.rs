@@ -14,23 +14,40 @@ use broker_core::metadata::MetadataChange;
 use broker_core::{Refusal, UserName, VhostName};
 use management_api::{ImportItem, encoded};
 
-use super::{GET_POST, Paths, resource};
+use super::Paths;
 use crate::access::Administrator;
 use crate::blocking::apart;
 use crate::body::decoded;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
+use crate::operation_spec::QueryParameter;
 use crate::path_params::Path;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
+const IMPORT_QUERY: &[QueryParameter] = &[QueryParameter {
+    name: "report",
+    json_type: "boolean",
+    description: "Return the report even if the import is complete. Otherwise a complete import \
+                  returns 204 without a body.",
+}];
+
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/definitions", resource(GET_POST, get(export).post(import)))
+        .route(
+            "/definitions",
+            get(export)
+                .post(import)
+                .with_query(IMPORT_QUERY)
+                .returns::<management_api::ImportReport>(),
+        )
         .route(
             "/definitions/{vhost}",
-            resource(GET_POST, get(export_vhost).post(import_vhost)),
+            get(export_vhost)
+                .post(import_vhost)
+                .with_query(IMPORT_QUERY)
+                .returns::<management_api::ImportReport>(),
         )
 }
 

@@ -21,7 +21,7 @@ use management_api::{
 use serde_json::{Value, json};
 
 use super::queues::find;
-use super::{GET, POST, Paths, consumers, resource};
+use super::{Paths, consumers};
 use crate::access::Caller;
 use crate::blocking::apart;
 use crate::body::{Body, to_term};
@@ -40,18 +40,23 @@ use crate::time::now_ms;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/queues/{vhost}/{queue}/why", resource(GET, get(why)))
+        .route(
+            "/queues/{vhost}/{queue}/why",
+            get(why).returns::<QueueWhy>(),
+        )
         .route(
             "/queues/{vhost}/{queue}/settings",
-            resource(GET, get(settings)),
+            get(settings).returns::<QueueSettings>(),
         )
         .route(
             "/exchanges/{vhost}/{exchange}/route",
-            resource(POST, post(route)),
+            post(route)
+                .accepts::<RouteQuestion>()
+                .returns::<RouteAnswer>(),
         )
         .route(
             "/publishers/{publisher}/why",
-            resource(GET, get(publisher_why)),
+            get(publisher_why).returns::<PublisherWhy>(),
         )
 }
 

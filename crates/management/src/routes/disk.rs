@@ -5,8 +5,8 @@ use axum::extract::State;
 use broker_core::VhostName;
 use management_api::{Disk, QueueDisk};
 
+use super::Paths;
 use super::queues::find;
-use super::{GET, Paths, resource};
 use crate::access::{Caller, Monitor};
 use crate::blocking::apart;
 use crate::error::{ApiError, Result};
@@ -17,8 +17,11 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/disk", resource(GET, get(whole)))
-        .route("/queues/{vhost}/{queue}/disk", resource(GET, get(of_queue)))
+        .route("/disk", get(whole).returns::<Disk>())
+        .route(
+            "/queues/{vhost}/{queue}/disk",
+            get(of_queue).returns::<QueueDisk>(),
+        )
 }
 
 async fn whole(_: Monitor, State(api): State<Api>) -> Result<Json<Disk>> {

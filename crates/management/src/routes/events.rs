@@ -14,7 +14,7 @@ use management_api::text::counted;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use super::{GET, Paths, resource};
+use super::Paths;
 use crate::access::Caller;
 use crate::error::ApiError;
 use crate::list::ListQuery;
@@ -23,7 +23,7 @@ use crate::state::Api;
 use crate::time::{iso8601, now_ms};
 
 pub(super) fn paths() -> Paths {
-    Paths::new().route("/events", resource(GET, get(events)))
+    Paths::new().route("/events", get(events).returns::<EventShape>())
 }
 
 /// A sign of life, so that nobody on the way takes the connection for dead.

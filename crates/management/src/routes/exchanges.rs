@@ -6,10 +6,11 @@ use axum::response::Response;
 use broker_core::metadata::{Destination, ExchangeRecord, MetadataChange, Vhost};
 use broker_core::permission::Operation;
 use broker_core::{ExchangeName, Refusal, VhostName};
+use management_api::Binding;
 use std::sync::Arc;
 
 use super::bindings::{from_exchange, to_destination};
-use super::{GET, GET_PUT_DELETE, Paths, put_answer, resource};
+use super::{Paths, put_answer};
 use crate::access::Caller;
 use crate::blocking::apart;
 use crate::body::Body;
@@ -24,19 +25,28 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/exchanges", resource(GET, get(list)))
-        .route("/exchanges/{vhost}", resource(GET, get(list_of_vhost)))
+        .route(
+            "/exchanges",
+            get(list).returns_pages::<management_api::Exchange>(),
+        )
+        .route(
+            "/exchanges/{vhost}",
+            get(list_of_vhost).returns_pages::<management_api::Exchange>(),
+        )
         .route(
             "/exchanges/{vhost}/{exchange}",
-            resource(GET_PUT_DELETE, get(one).put(put).delete(delete)),
+            get(one)
+                .returns::<management_api::Exchange>()
+                .put(put)
+                .delete(delete),
         )
         .route(
             "/exchanges/{vhost}/{exchange}/bindings/source",
-            resource(GET, get(outgoing)),
+            get(outgoing).returns_list::<Binding>(),
         )
         .route(
             "/exchanges/{vhost}/{exchange}/bindings/destination",
-            resource(GET, get(incoming)),
+            get(incoming).returns_list::<Binding>(),
         )
 }
 

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use management_api::{DeprecatedFeature, FeatureFlag};
 
-use super::{GET, PUT, Paths, resource};
+use super::Paths;
 use crate::access::{Administrator, Caller};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -18,13 +18,13 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/feature-flags", resource(GET, get(flags)))
-        .route("/feature-flags/{flag}/enable", resource(PUT, put(enable)))
-        .route("/deprecated-features", resource(GET, get(deprecated)))
+        .route("/feature-flags", get(flags).returns_list::<FeatureFlag>())
+        .route("/feature-flags/{flag}/enable", put(enable))
         .route(
-            "/deprecated-features/used",
-            resource(GET, get(deprecated_in_use)),
+            "/deprecated-features",
+            get(deprecated).returns_list::<DeprecatedFeature>(),
         )
+        .route("/deprecated-features/used", get(deprecated_in_use))
 }
 
 const PRESENT: &str = "Listed for compatibility with RabbitMQ; has no effect";

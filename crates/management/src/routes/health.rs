@@ -11,7 +11,7 @@ use broker_core::settings::QueueKind;
 use management_api::{Alarm, Health};
 use serde_json::{Value, json};
 
-use super::{GET, Paths, resource};
+use super::Paths;
 use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::methods::get;
@@ -22,70 +22,58 @@ use crate::time::{iso8601, now_ms};
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/health/checks/alarms", resource(GET, get(alarms)))
+        .route("/health/checks/alarms", get(alarms).returns::<Health>())
         .route(
             "/health/checks/local-alarms",
-            resource(GET, get(local_alarms)),
+            get(local_alarms).returns::<Health>(),
         )
-        .route("/health/checks/virtual-hosts", resource(GET, get(all_well)))
-        .route(
-            "/health/checks/is-in-service",
-            resource(GET, get(in_service)),
-        )
-        .route(
-            "/health/checks/below-node-connection-limit",
-            resource(GET, get(serves)),
-        )
+        .route("/health/checks/virtual-hosts", get(all_well))
+        .route("/health/checks/is-in-service", get(in_service))
+        .route("/health/checks/below-node-connection-limit", get(serves))
         .route(
             "/health/checks/reached-target-cluster-size",
-            resource(GET, get(cluster_size)),
+            get(cluster_size),
         )
         .route(
             "/health/checks/metadata-store/initialized",
-            resource(GET, get(initialized)),
+            get(initialized),
         )
         .route(
             "/health/checks/metadata-store/initialized/with-data",
-            resource(GET, get(with_data)),
+            get(with_data),
         )
-        .route(
-            "/health/checks/ready-to-serve-clients",
-            resource(GET, get(ready)),
-        )
+        .route("/health/checks/ready-to-serve-clients", get(ready))
         .route(
             "/health/checks/node-is-quorum-critical",
-            resource(GET, get(quorum_critical)),
+            get(quorum_critical),
         )
-        .route(
-            "/health/checks/port-listener/{port}",
-            resource(GET, get(port_listener)),
-        )
+        .route("/health/checks/port-listener/{port}", get(port_listener))
         .route(
             "/health/checks/protocol-listener/{protocols}",
-            resource(GET, get(protocol_listener)),
+            get(protocol_listener),
         )
         .route(
             "/health/checks/certificate-expiration/{within}/{unit}",
-            resource(GET, get(certificate_expiration)),
+            get(certificate_expiration),
         )
         .route(
             "/health/checks/quorum-queues-without-elected-leaders/all-vhosts",
-            resource(GET, get(leaders)),
+            get(leaders),
         )
         .route(
             "/health/checks/quorum-queues-without-elected-leaders/all-vhosts/pattern/{pattern}",
-            resource(GET, get(leaders_everywhere_matching)),
+            get(leaders_everywhere_matching),
         )
         .route(
             "/health/checks/quorum-queues-without-elected-leaders/vhost/{vhost}",
-            resource(GET, get(leaders_of_vhost)),
+            get(leaders_of_vhost),
         )
         .route(
             "/health/checks/quorum-queues-without-elected-leaders/vhost/{vhost}/pattern/{pattern}",
-            resource(GET, get(leaders_matching)),
+            get(leaders_matching),
         )
-        .route("/healthchecks/node", resource(GET, get(node_well)))
-        .route("/healthchecks/node/{node}", resource(GET, get(node)))
+        .route("/healthchecks/node", get(node_well))
+        .route("/healthchecks/node/{node}", get(node))
 }
 
 pub(super) fn answer(health: Health) -> Response {

@@ -7,7 +7,7 @@ use broker::observe::Incident;
 use broker_core::VhostName;
 use management_api::IncidentCount;
 
-use super::{GET, Paths, resource};
+use super::Paths;
 use crate::access::{Caller, Monitor};
 use crate::error::Result;
 use crate::list::ListQuery;
@@ -18,10 +18,22 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/incidents", resource(GET, get(everywhere)))
-        .route("/incidents/{vhost}", resource(GET, get(in_vhost)))
-        .route("/incidents/{vhost}/{queue}", resource(GET, get(in_queue)))
-        .route("/incident-counts", resource(GET, get(counts)))
+        .route(
+            "/incidents",
+            get(everywhere).returns_pages::<management_api::Incident>(),
+        )
+        .route(
+            "/incidents/{vhost}",
+            get(in_vhost).returns_pages::<management_api::Incident>(),
+        )
+        .route(
+            "/incidents/{vhost}/{queue}",
+            get(in_queue).returns_pages::<management_api::Incident>(),
+        )
+        .route(
+            "/incident-counts",
+            get(counts).returns_list::<IncidentCount>(),
+        )
 }
 
 async fn everywhere(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {

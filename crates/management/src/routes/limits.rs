@@ -8,7 +8,7 @@ use broker_core::{Refusal, UserName, VhostName};
 use management_api::Limits;
 use serde_json::json;
 
-use super::{GET, PUT_DELETE, Paths, resource};
+use super::Paths;
 use crate::access::{Administrator, Caller, Monitor};
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -20,17 +20,20 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/vhost-limits", resource(GET, get(of_vhosts)))
-        .route("/vhost-limits/{vhost}", resource(GET, get(of_vhost)))
+        .route("/vhost-limits", get(of_vhosts).returns_list::<Limits>())
+        .route(
+            "/vhost-limits/{vhost}",
+            get(of_vhost).returns_list::<Limits>(),
+        )
         .route(
             "/vhost-limits/{vhost}/{limit}",
-            resource(PUT_DELETE, put(set_of_vhost).delete(clear_of_vhost)),
+            put(set_of_vhost).delete(clear_of_vhost),
         )
-        .route("/user-limits", resource(GET, get(of_users)))
-        .route("/user-limits/{user}", resource(GET, get(of_user)))
+        .route("/user-limits", get(of_users).returns_list::<Limits>())
+        .route("/user-limits/{user}", get(of_user).returns_list::<Limits>())
         .route(
             "/user-limits/{user}/{limit}",
-            resource(PUT_DELETE, put(set_of_user).delete(clear_of_user)),
+            put(set_of_user).delete(clear_of_user),
         )
 }
 

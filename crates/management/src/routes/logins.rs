@@ -11,7 +11,7 @@ use management_api::{AuthAttempts, KEY_FILE_ROUTE, KeyFileLocation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{DELETE, GET, GET_DELETE, POST_DELETE, Paths, resource};
+use super::Paths;
 use crate::access::{Administrator, Monitor, check_login};
 use crate::connections::Peer;
 use crate::error::{ApiError, Result};
@@ -25,24 +25,21 @@ pub(super) fn paths() -> Paths {
     Paths::new()
         .route(
             "/auth/attempts/{node}",
-            resource(GET_DELETE, get(attempts).delete(reset)),
+            get(attempts).returns_list::<AuthAttempts>().delete(reset),
         )
         .route(
             "/auth/attempts/{node}/source",
-            resource(GET_DELETE, get(attempts_by_source).delete(reset)),
+            get(attempts_by_source).delete(reset),
         )
+        .route("/auth/hash_password/{password}", get(hash_password))
         .route(
-            "/auth/hash_password/{password}",
-            resource(GET, get(hash_password)),
+            KEY_FILE_ROUTE,
+            get(operator_key_file).returns::<KeyFileLocation>(),
         )
-        .route(KEY_FILE_ROUTE, resource(GET, get(operator_key_file)))
-        .route("/login", resource(POST_DELETE, post(login).delete(log_out)))
-        .route("/config/effective", resource(GET, get(effective_settings)))
-        .route("/reset", resource(DELETE, on_delete(reset_statistics)))
-        .route(
-            "/reset/{node}",
-            resource(DELETE, on_delete(reset_node_statistics)),
-        )
+        .route("/login", post(login).delete(log_out))
+        .route("/config/effective", get(effective_settings))
+        .route("/reset", on_delete(reset_statistics))
+        .route("/reset/{node}", on_delete(reset_node_statistics))
 }
 
 /// Tells tools on this machine where the operator key is. Needs no login, since the key replaces one.

@@ -13,10 +13,10 @@ use base64::prelude::BASE64_STANDARD;
 use broker::MessageView;
 use broker_core::permission::Operation;
 use broker_core::{QueueName, Refusal, VhostName};
-use management_api::{GotMessage, Health, MessageContent, Routed};
+use management_api::{GetRequest, GotMessage, Health, MessageContent, PublishRequest, Routed};
 use serde_json::{Value, json};
 
-use super::{GET, POST, Paths, resource};
+use super::Paths;
 use crate::access::Caller;
 use crate::body::{Body, decoded};
 use crate::error::{ApiError, Result};
@@ -33,13 +33,17 @@ pub(super) fn paths() -> Paths {
         .merge(move_messages::paths())
         .route(
             "/exchanges/{vhost}/{exchange}/publish",
-            resource(POST, post(publish)),
+            post(publish)
+                .accepts::<PublishRequest>()
+                .returns::<Routed>(),
         )
         .route(
             "/queues/{vhost}/{queue}/get",
-            resource(POST, post(get_messages)),
+            post(get_messages)
+                .accepts::<GetRequest>()
+                .returns_list::<GotMessage>(),
         )
-        .route("/aliveness-test/{vhost}", resource(GET, get(aliveness)))
+        .route("/aliveness-test/{vhost}", get(aliveness))
 }
 
 async fn publish(

@@ -12,8 +12,8 @@ use broker::observe::ClusterNodeView;
 use management_api::{AlarmLimits, Application, ExchangeType, Memory, Node, Rate};
 use serde_json::{Value, json};
 
+use super::Paths;
 use super::overview::{contexts, exchange_types};
-use super::{GET, POST, PUT, Paths, resource};
 use crate::access::{Administrator, Monitor};
 use crate::blocking::apart;
 use crate::body::Body;
@@ -31,18 +31,12 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/nodes", resource(GET, get(list)))
-        .route("/nodes/{node}", resource(GET, get(one)))
-        .route("/nodes/{node}/memory", resource(GET, get(memory)))
-        .route(
-            "/nodes/{node}/alarm-limits",
-            resource(PUT, put(set_alarm_limits)),
-        )
-        .route("/nodes/{node}/actions", resource(POST, post(act)))
-        .route(
-            "/nodes/{node}/memory/relative",
-            resource(GET, get(relative_memory)),
-        )
+        .route("/nodes", get(list).returns_list::<Node>())
+        .route("/nodes/{node}", get(one).returns::<Node>())
+        .route("/nodes/{node}/memory", get(memory).returns::<Memory>())
+        .route("/nodes/{node}/alarm-limits", put(set_alarm_limits))
+        .route("/nodes/{node}/actions", post(act))
+        .route("/nodes/{node}/memory/relative", get(relative_memory))
 }
 
 async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response {

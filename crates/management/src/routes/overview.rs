@@ -16,7 +16,7 @@ use management_api::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{GET, GET_PUT, Paths, resource};
+use super::Paths;
 use crate::access::{Administrator, Caller};
 use crate::blocking::apart;
 use crate::body::Body;
@@ -33,14 +33,16 @@ use crate::statistics::{MESSAGES, READY, UNACKED};
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/overview", resource(GET, get(overview)))
+        .route("/overview", get(overview).returns::<Overview>())
         .route(
             "/cluster-name",
-            resource(GET_PUT, get(cluster_name).put(set_cluster_name)),
+            get(cluster_name)
+                .returns::<ClusterName>()
+                .put(set_cluster_name),
         )
-        .route("/version", resource(GET, get(version)))
-        .route("/extensions", resource(GET, get(extensions)))
-        .route("/whoami", resource(GET, get(whoami)))
+        .route("/version", get(version))
+        .route("/extensions", get(extensions))
+        .route("/whoami", get(whoami).returns::<WhoAmI>())
 }
 
 async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {

@@ -14,7 +14,7 @@ use broker_core::term::Term;
 use management_api::{GlobalParameter, Parameter};
 use serde_json::json;
 
-use super::{GET, GET_PUT_DELETE, Paths, delete_answer, put_answer, resource};
+use super::{Paths, delete_answer, put_answer};
 use crate::access::{Caller, Policymaker};
 use crate::body::LargeBody;
 use crate::error::{ApiError, Result};
@@ -31,26 +31,20 @@ const POLICY: &str = "policy";
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/parameters", resource(GET, get(list)))
-        .route(
-            "/parameters/{component}",
-            resource(GET, get(list_of_component)),
-        )
-        .route(
-            "/parameters/{component}/{vhost}",
-            resource(GET, get(list_of_vhost)),
-        )
+        .route("/parameters", get(list).returns_list::<Parameter>())
+        .route("/parameters/{component}", get(list_of_component))
+        .route("/parameters/{component}/{vhost}", get(list_of_vhost))
         .route(
             "/parameters/{component}/{vhost}/{name}",
-            resource(GET_PUT_DELETE, get(one).put(put).delete(delete)),
+            get(one).put(put).delete(delete),
         )
-        .route("/global-parameters", resource(GET, get(global_list)))
+        .route(
+            "/global-parameters",
+            get(global_list).returns_list::<GlobalParameter>(),
+        )
         .route(
             "/global-parameters/{name}",
-            resource(
-                GET_PUT_DELETE,
-                get(global_one).put(global_put).delete(global_delete),
-            ),
+            get(global_one).put(global_put).delete(global_delete),
         )
 }
 

@@ -5,9 +5,10 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::metadata::{Metadata, MetadataChange};
 use broker_core::{ExchangeName, Refusal, UserName, VhostName};
+use management_api::{Permission, TopicPermission};
 use serde_json::json;
 
-use super::{GET, GET_PUT_DELETE, Paths, delete_answer, put_answer, resource};
+use super::{Paths, delete_answer, put_answer};
 use crate::access::Administrator;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -19,27 +20,24 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/permissions", resource(GET, get(list)))
+        .route("/permissions", get(list).returns_list::<Permission>())
         .route(
             "/permissions/{vhost}/{user}",
-            resource(GET_PUT_DELETE, get(one).put(put).delete(delete)),
+            get(one).returns::<Permission>().put(put).delete(delete),
         )
-        .route("/topic-permissions", resource(GET, get(list_topics)))
+        .route(
+            "/topic-permissions",
+            get(list_topics).returns_list::<TopicPermission>(),
+        )
         .route(
             "/topic-permissions/{vhost}/{user}",
-            resource(
-                GET_PUT_DELETE,
-                get(topics).put(put_topic).delete(delete_topics),
-            ),
+            get(topics).put(put_topic).delete(delete_topics),
         )
         .route(
             "/topic-permissions/{vhost}/{user}/{exchange}",
-            resource(
-                GET_PUT_DELETE,
-                get(topics_of_exchange)
-                    .put(put_topic_of)
-                    .delete(delete_topic),
-            ),
+            get(topics_of_exchange)
+                .put(put_topic_of)
+                .delete(delete_topic),
         )
 }
 

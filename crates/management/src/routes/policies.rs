@@ -7,7 +7,7 @@ use broker_core::VhostName;
 use broker_core::metadata::{MetadataChange, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 
-use super::{GET, GET_PUT_DELETE, Paths, delete_answer, put_answer, resource};
+use super::{Paths, delete_answer, put_answer};
 use crate::access::{Administrator, Caller, Policymaker};
 use crate::body::{Body, LargeBody};
 use crate::error::{ApiError, Result};
@@ -19,23 +19,35 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/policies", resource(GET, get(list)))
-        .route("/policies/{vhost}", resource(GET, get(list_of_vhost)))
+        .route(
+            "/policies",
+            get(list).returns_list::<management_api::Policy>(),
+        )
+        .route(
+            "/policies/{vhost}",
+            get(list_of_vhost).returns_list::<management_api::Policy>(),
+        )
         .route(
             "/policies/{vhost}/{policy}",
-            resource(GET_PUT_DELETE, get(one).put(put).delete(delete)),
+            get(one)
+                .returns::<management_api::Policy>()
+                .put(put)
+                .delete(delete),
         )
-        .route("/operator-policies", resource(GET, get(operator_list)))
+        .route(
+            "/operator-policies",
+            get(operator_list).returns_list::<management_api::Policy>(),
+        )
         .route(
             "/operator-policies/{vhost}",
-            resource(GET, get(operator_list_of_vhost)),
+            get(operator_list_of_vhost).returns_list::<management_api::Policy>(),
         )
         .route(
             "/operator-policies/{vhost}/{policy}",
-            resource(
-                GET_PUT_DELETE,
-                get(operator_one).put(operator_put).delete(operator_delete),
-            ),
+            get(operator_one)
+                .returns::<management_api::Policy>()
+                .put(operator_put)
+                .delete(operator_delete),
         )
 }
 

@@ -10,11 +10,12 @@ use broker_core::metadata::{
 };
 use broker_core::permission::Operation;
 use broker_core::{QueueName, Refusal, VhostName};
+use management_api::Binding;
 use serde_json::{Value, json};
 
 use super::bindings::to_destination;
 use super::consumers;
-use super::{DELETE, GET, GET_PUT_DELETE, POST, Paths, put_answer, resource};
+use super::{Paths, put_answer};
 use crate::access::Caller;
 use crate::blocking::apart;
 use crate::body::Body;
@@ -29,22 +30,31 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/queues", resource(GET, get(list)))
-        .route("/queues/detailed", resource(GET, get(list_detailed)))
-        .route("/queues/{vhost}", resource(GET, get(list_of_vhost)))
+        .route(
+            "/queues",
+            get(list).returns_pages::<management_api::Queue>(),
+        )
+        .route(
+            "/queues/detailed",
+            get(list_detailed).returns_pages::<management_api::Queue>(),
+        )
+        .route(
+            "/queues/{vhost}",
+            get(list_of_vhost).returns_pages::<management_api::Queue>(),
+        )
         .route(
             "/queues/{vhost}/{queue}",
-            resource(GET_PUT_DELETE, get(one).put(put).delete(delete)),
+            get(one)
+                .returns::<management_api::Queue>()
+                .put(put)
+                .delete(delete),
         )
         .route(
             "/queues/{vhost}/{queue}/bindings",
-            resource(GET, get(bindings)),
+            get(bindings).returns_list::<Binding>(),
         )
-        .route(
-            "/queues/{vhost}/{queue}/contents",
-            resource(DELETE, on_delete(purge)),
-        )
-        .route("/queues/{vhost}/{queue}/actions", resource(POST, post(act)))
+        .route("/queues/{vhost}/{queue}/contents", on_delete(purge))
+        .route("/queues/{vhost}/{queue}/actions", post(act))
 }
 
 /// The queues of a vhost by name.

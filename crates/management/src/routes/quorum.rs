@@ -17,8 +17,8 @@ use futures::future::join_all;
 use management_api::Health;
 use serde_json::{Value, json};
 
+use super::Paths;
 use super::queues::find;
-use super::{DELETE, GET, POST, Paths, resource};
 use crate::access::{Administrator, Caller};
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -29,31 +29,25 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route(
-            "/queues/quorum/{vhost}/{queue}/status",
-            resource(GET, get(status)),
-        )
+        .route("/queues/quorum/{vhost}/{queue}/status", get(status))
         .route(
             "/queues/quorum/{vhost}/{queue}/replicas/add",
-            resource(POST, post(add_member)),
+            post(add_member),
         )
         .route(
             "/queues/quorum/{vhost}/{queue}/replicas/delete",
-            resource(DELETE, on_delete(remove_member)),
+            on_delete(remove_member),
         )
         .route(
             "/queues/quorum/{vhost}/{queue}/leader",
-            resource(POST, post(transfer_leader)),
+            post(transfer_leader),
         )
-        .route(
-            "/queues/quorum/replicas/on/{node}/grow",
-            resource(POST, post(grow)),
-        )
+        .route("/queues/quorum/replicas/on/{node}/grow", post(grow))
         .route(
             "/queues/quorum/replicas/on/{node}/shrink",
-            resource(DELETE, on_delete(shrink)),
+            on_delete(shrink),
         )
-        .route("/rebalance/queues", resource(POST, post(rebalance)))
+        .route("/rebalance/queues", post(rebalance))
 }
 
 fn find_quorum(

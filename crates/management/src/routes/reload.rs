@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use broker_core::metadata::{FileDefaults, FilePolicy};
 use serde::Deserialize;
 
-use super::{GET_POST, POST, Paths, resource};
+use super::Paths;
 use crate::access::{Administrator, Monitor};
 use crate::blocking::apart;
 use crate::error::{ApiError, Result};
@@ -17,8 +17,8 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/reload", resource(GET_POST, get(status).post(reload)))
-        .route("/policy-files/plan", resource(POST, post(plan)))
+        .route("/reload", get(status).post(reload))
+        .route("/policy-files/plan", post(plan))
 }
 
 async fn status(_: Monitor, State(api): State<Api>) -> Result<Response> {

@@ -7,9 +7,10 @@ use axum::response::Response;
 use broker_core::UserName;
 use broker_core::definitions::parse_tags;
 use broker_core::metadata::MetadataChange;
+use management_api::User;
 use serde_json::{Value, json};
 
-use super::{GET, GET_PUT_DELETE, POST, Paths, delete_answer, put_answer, resource};
+use super::{Paths, delete_answer, put_answer};
 use crate::access::Administrator;
 use crate::body::{Body, LargeBody, decoded};
 use crate::error::{ApiError, Result};
@@ -21,22 +22,16 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/users", resource(GET, get(list)))
-        .route(
-            "/users/without-permissions",
-            resource(GET, get(without_permissions)),
-        )
-        .route("/users/bulk-delete", resource(POST, post(bulk_delete)))
+        .route("/users", get(list).returns_pages::<User>())
+        .route("/users/without-permissions", get(without_permissions))
+        .route("/users/bulk-delete", post(bulk_delete))
         .route(
             "/users/{user}",
-            resource(GET_PUT_DELETE, get(one).put(put).delete(delete)),
+            get(one).returns::<User>().put(put).delete(delete),
         )
-        .route("/users/{user}/permissions", resource(GET, get(permissions)))
-        .route(
-            "/users/{user}/topic-permissions",
-            resource(GET, get(topic_permissions)),
-        )
-        .route("/users/{user}/queues", resource(GET, get(queues)))
+        .route("/users/{user}/permissions", get(permissions))
+        .route("/users/{user}/topic-permissions", get(topic_permissions))
+        .route("/users/{user}/queues", get(queues))
 }
 
 async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Result<Response> {

@@ -7,11 +7,10 @@ use broker::observe::TrafficCounts;
 use broker_core::VhostName;
 use broker_core::definitions::{parse_default_queue_type, parse_tags};
 use broker_core::metadata::{MetadataChange, VhostRecord};
+use management_api::Vhost;
 use serde_json::{Value, json};
 
-use super::{
-    GET, GET_POST_DELETE, GET_PUT_DELETE, POST, Paths, delete_answer, put_answer, resource,
-};
+use super::{Paths, delete_answer, put_answer};
 use crate::access::{Administrator, Caller};
 use crate::blocking::apart;
 use crate::body::Body;
@@ -24,27 +23,21 @@ use crate::state::Api;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/vhosts", resource(GET, get(list)))
+        .route("/vhosts", get(list).returns_pages::<Vhost>())
         .route(
             "/vhosts/{vhost}",
-            resource(GET_PUT_DELETE, get(one).put(put).delete(delete)),
+            get(one).returns::<Vhost>().put(put).delete(delete),
         )
-        .route(
-            "/vhosts/{vhost}/permissions",
-            resource(GET, get(permissions)),
-        )
-        .route(
-            "/vhosts/{vhost}/topic-permissions",
-            resource(GET, get(topic_permissions)),
-        )
+        .route("/vhosts/{vhost}/permissions", get(permissions))
+        .route("/vhosts/{vhost}/topic-permissions", get(topic_permissions))
         .route(
             "/vhosts/{vhost}/deletion/protection",
-            resource(
-                GET_POST_DELETE,
-                get(protection).post(protect).delete(unprotect),
-            ),
+            get(protection)
+                .post(protect)
+                .delete(unprotect)
+                .without_head_in_allow(),
         )
-        .route("/vhosts/{vhost}/start/{node}", resource(POST, post(start)))
+        .route("/vhosts/{vhost}/start/{node}", post(start))
 }
 
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {

@@ -27,7 +27,7 @@ use crate::list::ListQuery;
 use crate::methods::post;
 use crate::path_params::Path;
 use crate::peers::{Errand, Work};
-use crate::routes::{POST, Paths, resource};
+use crate::routes::Paths;
 use crate::state::Api;
 use crate::time::now_ms;
 
@@ -35,11 +35,15 @@ pub(super) fn paths() -> Paths {
     Paths::new()
         .route(
             "/queues/{vhost}/{queue}/move",
-            resource(POST, post(move_messages)),
+            post(move_messages)
+                .accepts::<MoveRequest>()
+                .returns::<MoveReport>(),
         )
         .route(
             "/queues/{vhost}/{queue}/redrive",
-            resource(POST, post(redrive)),
+            post(redrive)
+                .accepts::<MoveRequest>()
+                .returns::<MoveReport>(),
         )
 }
 

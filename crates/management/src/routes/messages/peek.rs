@@ -21,16 +21,19 @@ use crate::methods::get;
 use crate::path_params::Path;
 use crate::peers::{Errand, Work};
 use crate::render;
-use crate::routes::{GET, Paths, resource};
+use crate::routes::Paths;
 use crate::state::Api;
 use crate::time::now_ms;
 
 pub(super) fn paths() -> Paths {
     Paths::new()
-        .route("/queues/{vhost}/{queue}/peek", resource(GET, get(peek)))
+        .route(
+            "/queues/{vhost}/{queue}/peek",
+            get(peek).returns_list::<QueuedMessage>(),
+        )
         .route(
             "/queues/{vhost}/{queue}/unacked",
-            resource(GET, get(unacked)),
+            get(unacked).returns_list::<QueuedMessage>(),
         )
 }
 
