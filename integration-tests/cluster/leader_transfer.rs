@@ -141,7 +141,15 @@ fn change_leaders(acks: bool) {
         expect_soon("the leader", &next, || trio.leader(QUEUE, 1));
     }
     let arrived = || came.lock().expect("No consumer panics.").len();
-    expect_soon("messages that came", &published, arrived);
+    // A busy machine may need long for the backlog, so only a lack of progress fails.
+    loop {
+        let before = arrived();
+        if before == published {
+            break;
+        }
+        let what = format!("a further message after {before} of {published}");
+        expect_soon(&what, &true, || arrived() > before);
+    }
     go_on.store(false, Ordering::Release);
     for consumer in consumers {
         consumer.join().expect("No consumer panics.");

@@ -208,7 +208,8 @@ fn every_node_counts_messages_in_memory_and_what_a_transaction_holds() {
     let trio = Trio::start();
     let channel = trio.channel(1);
     channel.declare(&QueueSpec::durable("q"));
-    channel.put_all("q", ["one", "two", "six"]);
+    // A channel in confirm mode cannot become transactional.
+    trio.channel(1).put_all("q", ["one", "two", "six"]);
     let delivery = channel.get_soon("q");
     let in_memory = json!({
         "messages_ram": 3, "messages_ready_ram": 2,
