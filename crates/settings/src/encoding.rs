@@ -1,11 +1,12 @@
-//! Octets of a file that somebody saved, as text: what editors and shells put in front of it is understood.
+//! Decodes the bytes of a text file, using its byte order mark if it has one.
 //!
-//! Knows encodings only. PowerShell's `>` writes UTF-16, some editors a mark before UTF-8.
+//! PowerShell's `>` writes UTF-16, and some editors put a byte order mark before UTF-8.
 
-/// The text of a file: UTF-8, or UTF-16 that begins with its mark.
+/// Decodes a file as UTF-8, or as UTF-16 if it begins with a UTF-16 byte order mark.
 ///
 /// # Errors
-/// Says which line has what is neither, and what to do.
+/// The bytes are not valid in that encoding. The message says what to do and, for UTF-8, names the
+/// line.
 pub fn written_text(octets: Vec<u8>) -> Result<String, String> {
     match octets.as_slice() {
         [0xFF, 0xFE, text @ ..] => wide(text, u16::from_le_bytes),

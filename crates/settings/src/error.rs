@@ -1,20 +1,20 @@
-//! What is wrong with what the operator wrote: every part as data, and the words for people.
+//! Configuration errors, as structured data and as messages for operators.
 //!
-//! A message names the place (file, line and column, environment variable or option), the key's
+//! A message names the origin (file, line and column, environment variable or option), the key's
 //! full path, what was found, what is expected, and what to do next.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// All faults of one load, in the order in which the layers are read. Never empty.
+/// All errors of one load, in the order in which the layers are read. Never empty.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub struct SettingsError {
-    /// The faults.
+    /// The individual errors.
     pub faults: Vec<Fault>,
 }
 
 impl SettingsError {
-    /// A file that cannot be read, with the system's words.
+    /// Returns the error for a file that cannot be read. `why` is the operating system's message.
     pub fn unreadable(path: &Path, why: String) -> Self {
         Self {
             faults: vec![Fault {
@@ -28,7 +28,7 @@ impl SettingsError {
         }
     }
 
-    /// One thing that is wrong at a place of a file.
+    /// Returns a single error at a position in a file.
     pub fn at(path: &Path, place: Place, problem: Problem) -> Self {
         Self {
             faults: vec![Fault {
@@ -53,12 +53,13 @@ impl fmt::Display for SettingsError {
     }
 }
 
-/// One thing that is wrong.
+/// A single configuration error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Where it was written.
+    /// Where the invalid input was written.
     pub origin: Origin,
-    /// The key's full path, `limits.heartbeat`; `None` if the fault is of the whole layer.
+    /// The key's full path, such as `limits.heartbeat`; `None` if the error concerns the whole
+    /// layer.
     pub key: Option<String>,
     /// What is wrong.
     pub problem: Problem,
@@ -69,20 +70,20 @@ pub struct Fault {
 pub enum Origin {
     /// The built-in defaults.
     Default,
-    /// In a file.
+    /// A file.
     File {
-        /// The file, as it was named to us.
+        /// The file's path, as the operator gave it.
         path: PathBuf,
-        /// Where in it; `None` if the fault is of the file as a whole.
+        /// The position in the file; `None` if the error concerns the whole file.
         place: Option<Place>,
     },
-    /// In an environment variable.
+    /// An environment variable.
     Variable(String),
-    /// On the command line; the option with its argument's key, such as `--set limits.heartbeat`.
+    /// A command-line option, with the key that it sets, such as `--set limits.heartbeat`.
     Option(String),
 }
 
-/// A place in a text, both counted from 1.
+/// A position in a text. Lines and columns count from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Place {
     /// The line.
@@ -91,43 +92,43 @@ pub struct Place {
     pub column: usize,
 }
 
-/// What can be wrong.
+/// The kinds of configuration error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// The file or folder could not be read.
+    /// The file or directory could not be read.
     Unreadable {
-        /// The system's words.
+        /// The operating system's message.
         why: String,
     },
-    /// The file, or a line of it, is not written as such files are.
+    /// The file, or one of its lines, is not in the expected format.
     Malformed {
-        /// What it is, and what to do.
+        /// What is wrong, and what to do.
         why: String,
     },
-    /// The file is larger than any configuration is.
+    /// The file exceeds the size limit.
     TooLarge {
         /// The largest size that is read, in bytes.
         max_bytes: u64,
     },
-    /// The text is not YAML, or more than one document.
+    /// The text is not valid YAML, or has more than one document.
     Syntax {
-        /// The parser's words.
+        /// The parser's message.
         why: String,
-        /// What to change, where the text shows it.
+        /// What to change, if that can be inferred from the text.
         hint: Option<String>,
     },
     /// There is no such key.
     UnknownKey {
-        /// The nearest key that exists, as a full path.
+        /// The full path of the most similar existing key.
         nearest: Option<String>,
-        /// All keys beside it: those of the section it was written in.
+        /// All valid keys of the section in which the unknown key was written.
         siblings: Vec<String>,
     },
     /// The key appears twice in one file.
     DuplicateKey,
-    /// The key is written with dots where sections are nested.
+    /// The key is written as a dotted path instead of as nested sections.
     FlatKey {
-        /// The key as it is nested, on one line.
+        /// The correct, nested form, on one line.
         nested: String,
     },
     /// A section was given a value.
@@ -137,13 +138,13 @@ pub enum Problem {
         /// The section's keys.
         keys: Vec<String>,
     },
-    /// The value is not what the key takes.
+    /// The value has the wrong type or format.
     BadValue {
-        /// The value, as written; a secret is not shown.
+        /// The value, as written. Secrets are hidden.
         found: String,
-        /// What the key takes.
+        /// A description of the valid values.
         expected: String,
-        /// What to write instead, where the value shows what was meant.
+        /// What to write instead, if that can be inferred from the value.
         hint: Option<String>,
     },
     /// The value has a YAML tag (`!tag value`).
@@ -151,23 +152,23 @@ pub enum Problem {
         /// The tag, with its exclamation mark.
         tag: String,
     },
-    /// The value is of the right kind, but the broker cannot run with it.
+    /// The value has the right type, but is out of range or conflicts with another key.
     OutOfRange {
-        /// The value that counts after all layers; a secret is not shown.
+        /// The effective value after all layers are merged. Secrets are hidden.
         found: String,
         /// The rule and what to do.
         rule: String,
     },
     /// The value breaks a rule of the broker.
     Refused {
-        /// The rule in words, and what to do.
+        /// The rule, and what to do.
         why: String,
     },
     /// `--set` without `KEY=VALUE`.
     NoAssignment,
-    /// Layers that are each valid do not make valid settings together. Our fault.
+    /// Layers that are each valid could not be merged. This is a bug.
     Unsound {
-        /// The words of the layering library.
+        /// The message of the `config` crate.
         why: String,
     },
 }

@@ -1,6 +1,7 @@
-//! What a key means, in the words of the reference file, and what it is set to.
+//! Looks up the documentation, default and environment variable of a key.
 //!
-//! `config/broker.yaml` is part of the program, so that the words are those of this version.
+//! The documentation comes from the comments in `config/broker.yaml`. That file is compiled into
+//! the program, so the text always matches the running version.
 
 use crate::key_path::KeyPath;
 use crate::keys::{Keys, Known};
@@ -8,12 +9,12 @@ use crate::layer;
 
 const REFERENCE: &str = include_str!("../../../config/broker.yaml");
 
-/// A key or a section, explained.
+/// The documentation of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
     /// The full path.
     pub key: String,
-    /// What the reference file says of it, line by line.
+    /// The lines of the key's comment in the reference file.
     pub about: Vec<String>,
     /// The default on one line; `None` for a section.
     pub default: Option<String>,
@@ -21,15 +22,15 @@ pub struct Explanation {
     pub variable: Option<String>,
 }
 
-/// Full paths of all keys, section by section.
+/// Returns the full paths of all keys, section by section.
 pub fn key_names() -> Vec<String> {
     Keys::new().all()
 }
 
-/// Explains a key, or each key of a section.
+/// Returns the documentation of a key, or of each key of a section.
 ///
 /// # Errors
-/// There is no such key; the nearest one that exists, if any is near.
+/// The key does not exist. The error holds the most similar existing key, if there is one.
 pub fn explain(wanted: &str) -> Result<Vec<Explanation>, Option<String>> {
     let keys = Keys::new();
     let path = KeyPath::dotted(wanted);
@@ -57,8 +58,9 @@ fn explained(keys: &Keys, key: &str) -> Explanation {
     }
 }
 
-/// The comment above the key, or above the group of keys that it stands in. Keys of entries are
-/// explained with the key that has the entries.
+/// Returns the comment above the key, or above the group of keys that it belongs to. A key inside
+/// an entry, such as `flow.users.NAME.channel_flow`, gets the comment of the key that holds the
+/// entries.
 fn about(key: &str) -> Vec<String> {
     let mut words = key.split('.');
     let (Some(section), Some(name)) = (words.next(), words.next()) else {

@@ -1,23 +1,23 @@
-//! The way to a value in a tree: `auth.loopback_users[0]`.
+//! The path to a value in a YAML tree, such as `auth.loopback_users[0]`.
 
 use std::fmt;
 
 use serde_path_to_error::{Path, Segment};
 use serde_yaml::Value;
 
-/// One step down.
+/// One segment of a path: a mapping key or a list index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Key(String),
     Index(usize),
 }
 
-/// Steps from the root.
+/// The segments that lead from the root to a value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyPath(Vec<Step>);
 
 impl KeyPath {
-    /// The path of a key as written with dots.
+    /// Splits a dotted key into a path.
     pub(crate) fn dotted(text: &str) -> Self {
         Self(
             text.split('.')
@@ -42,20 +42,21 @@ impl KeyPath {
         Self(steps)
     }
 
-    /// The first step after another path, and the rest; `None` if this path does not go on from it.
+    /// If `other` is a proper prefix of this path, returns the first segment after it and the
+    /// remaining segments.
     pub(crate) fn below(&self, other: &Self) -> Option<(&Step, Self)> {
         let (first, rest) = self.0.strip_prefix(&other.0[..])?.split_first()?;
         Some((first, Self(rest.to_vec())))
     }
 
-    /// The part that names a key: list positions at the end are cut off.
+    /// Returns the path without its trailing list indexes.
     pub(crate) fn key_part(&self) -> Self {
         let is_key = |step: &Step| matches!(step, Step::Key(_));
         let len = self.0.iter().rposition(is_key).map_or(0, |last| last + 1);
         Self(self.0[..len].to_vec())
     }
 
-    /// The value at the path's end.
+    /// Returns the value at this path.
     pub(crate) fn value<'a>(&self, tree: &'a Value) -> Option<&'a Value> {
         self.0.iter().try_fold(tree, |node, step| match step {
             Step::Key(key) => node.get(key.as_str()),
@@ -63,7 +64,8 @@ impl KeyPath {
         })
     }
 
-    /// Takes the path's last key out of the tree.
+    /// Removes the value at this path from the tree. Returns `None` unless the path ends in a key
+    /// that is present.
     pub(crate) fn remove(&self, tree: &mut Value) -> Option<Value> {
         let (Step::Key(last), way) = self.0.split_last()? else {
             return None;

@@ -1,5 +1,7 @@
-//! Which keys there are: the tree of the serialized defaults, what entries under a list or under
-//! names hold, and the nearest key to a wrong one.
+//! The set of valid keys, and suggestions for misspelled ones.
+//!
+//! The keys are derived from the serialized defaults. Some keys, such as `flow.users`, hold
+//! *entries*: a list or a map whose items are sections with keys of their own.
 
 use serde::Serialize;
 use serde_yaml::Value;
@@ -14,7 +16,7 @@ pub(crate) struct Keys {
     entries: [Entries; 4],
 }
 
-/// A key whose value is entries that are sections of their own, by place or by the operator's names.
+/// A key that holds entries, either in a list or in a map under names that the operator chooses.
 struct Entries {
     key: KeyPath,
     by_name: bool,
@@ -31,24 +33,25 @@ impl Entries {
         }
     }
 
-    /// The rest of a path that leads into an entry.
+    /// If the path leads into an entry, returns the part of it that is inside the entry.
     fn within(&self, path: &KeyPath) -> Option<KeyPath> {
         let (entry, within) = path.below(&self.key)?;
         (matches!(entry, Step::Key(_)) == self.by_name).then_some(within)
     }
 }
 
-/// What a path leads to.
+/// What a path refers to. A key comes with its default.
 pub(crate) enum Known<'a> {
     Section,
     Key(&'a Value),
     Nothing,
 }
 
-/// Two words with more edits between them than a third of their length are different words.
+/// A word counts as a misspelling if it needs at most one edit per this many letters.
 const EDITS_PER_LETTERS: usize = 3;
 
-/// Longer words are no typing errors, and comparing takes time by the square of the length.
+/// Longer keys get no suggestion. They are not typing errors, and computing the edit distance takes
+/// quadratic time.
 const KEY_LETTERS_MAX: usize = 100;
 
 impl Keys {
@@ -71,13 +74,13 @@ impl Keys {
     pub(crate) fn look_up(&self, path: &KeyPath) -> Known<'_> {
         match self.default(path) {
             None => Known::Nothing,
-            // No section is without keys: an empty one is for the operator's names.
+            // Every section has keys, so an empty mapping is a key that holds named entries.
             Some(Value::Mapping(keys)) if !keys.is_empty() => Known::Section,
             Some(default) => Known::Key(default),
         }
     }
 
-    /// The default at the path's end; of a section, those of its keys.
+    /// Returns the default at a path. For a section, that is the mapping of its keys' defaults.
     pub(crate) fn default(&self, path: &KeyPath) -> Option<&Value> {
         let mut entries = self.entries.iter();
         match entries.find_map(|entries| Some((&entries.each, entries.within(path)?))) {
@@ -86,12 +89,12 @@ impl Keys {
         }
     }
 
-    /// Whether the value of this key is entries with keys of their own.
+    /// Returns whether this key holds entries.
     pub(crate) fn has_entries(&self, path: &KeyPath) -> bool {
         self.entries.iter().any(|entries| entries.key == *path)
     }
 
-    /// Full paths of the keys in a section.
+    /// Returns the full paths of the keys in a section.
     pub(crate) fn below(&self, section: &KeyPath) -> Vec<String> {
         let entries = self.default(section).and_then(Value::as_mapping);
         entries
@@ -101,7 +104,7 @@ impl Keys {
             .collect()
     }
 
-    /// Full paths of all keys, section by section.
+    /// Returns the full paths of all keys, section by section.
     pub(crate) fn all(&self) -> Vec<String> {
         let root = KeyPath::default();
         let sections = self.below(&root);
@@ -111,17 +114,17 @@ impl Keys {
             .collect()
     }
 
-    /// The key or section that an unknown path was probably meant to be.
+    /// Returns the key or section that an unknown path was probably meant to be.
     ///
-    /// First a typing error in the whole path, then the right last word in the wrong section.
-    /// `section` is where it was written.
+    /// Looks first for a typing error in the whole path, then for a similar last segment in another
+    /// section. `section` is where the unknown key was written.
     pub(crate) fn nearest(&self, wrong: &str, section: &KeyPath) -> Option<String> {
         if wrong.len() > KEY_LETTERS_MAX {
             return None;
         }
         let mut candidates = self.all();
         candidates.extend(self.below(&KeyPath::default()));
-        // Among all keys there are none of an entry.
+        // `all` does not include the keys inside entries.
         candidates.extend(self.below(section));
         let wrong_word = last_word(wrong);
         let by_path = candidates
@@ -148,7 +151,7 @@ fn tree_of(defaults: &impl Serialize) -> Value {
     serde_yaml::to_value(defaults).expect("settings are plain structs of texts, numbers and lists")
 }
 
-/// The one of `words` that a wrong word was probably meant to be.
+/// Returns the item of `words` that a misspelled word was probably meant to be.
 pub(crate) fn nearest_word<'a>(
     wrong: &str,
     words: impl Iterator<Item = &'a str>,

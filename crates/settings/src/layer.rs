@@ -1,7 +1,9 @@
-//! One layer: what one file, variable or option says, checked against the known keys.
+//! Builds and validates layers. A *layer* is the tree of values that one file, environment variable
+//! or option sets.
 //!
-//! A layer is checked alone, while its text is at hand, so that every fault gets its line. What
-//! is left is well typed, and laying layers over each other cannot fail on a value.
+//! Each layer is validated alone, while its text is still available, so that every error gets a
+//! line number. The values that remain have the right types, so merging layers cannot fail on a
+//! value. The entry points are [`from_file`], [`from_text`] and [`from_value`].
 
 use std::path::{Path, PathBuf};
 
@@ -14,15 +16,15 @@ use crate::scalar::HINT_MARK;
 use crate::sections::Settings;
 use crate::yaml::{self, Aim};
 
-/// A checked layer.
+/// A validated layer.
 #[derive(Debug)]
 pub(crate) struct Layer {
     pub(crate) source: Source,
-    /// Sections and keys that exist, with values of their types.
+    /// Holds only known sections and keys, with values of the right types.
     pub(crate) tree: Value,
 }
 
-/// Where a layer comes from, with what is needed to find a place in it.
+/// The source of a layer, with the data needed to locate a key in it.
 #[derive(Debug)]
 pub(crate) enum Source {
     Default,
@@ -61,7 +63,7 @@ impl Source {
         }
     }
 
-    /// Where the layer writes this key.
+    /// Returns where this source sets the key.
     pub(crate) fn origin_of(&self, path: &KeyPath, aim: Aim) -> Origin {
         match self {
             Self::File { text, .. } => self.origin(yaml::locate(text, path, aim)),
@@ -70,7 +72,7 @@ impl Source {
     }
 }
 
-/// The source that has the last word on a key.
+/// Returns the source of the last layer that sets the key.
 pub(crate) fn last_word<'a>(layers: &'a [Layer], key: &KeyPath) -> &'a Source {
     let says = |layer: &&Layer| key.value(&layer.tree).is_some();
     layers
@@ -80,7 +82,7 @@ pub(crate) fn last_word<'a>(layers: &'a [Layer], key: &KeyPath) -> &'a Source {
         .map_or(&Source::Default, |layer| &layer.source)
 }
 
-/// Reads a file's text as a layer.
+/// Parses a file's text into a layer. Returns `None` if the text is not valid YAML.
 pub(crate) fn from_file(
     keys: &Keys,
     path: &Path,
@@ -106,7 +108,7 @@ pub(crate) fn from_file(
     }
 }
 
-/// Makes a layer of one key with a value given as text, as options and variables give it.
+/// Builds a layer from one key and its value as text, as options and variables give it.
 pub(crate) fn from_text(
     keys: &Keys,
     source: Source,
@@ -137,7 +139,7 @@ pub(crate) fn from_text(
     from_value(keys, source, key, value, faults)
 }
 
-/// Makes a layer of one existing key.
+/// Builds a layer from one existing key and its value.
 pub(crate) fn from_value(
     keys: &Keys,
     source: Source,
@@ -158,8 +160,8 @@ pub(crate) fn from_value(
     checked(keys, source, tree, faults)
 }
 
-/// The text as the kind of value that the key's default is; a text that does not fit stays a
-/// text and is refused by the key's type.
+/// Parses the text as the same YAML type as the key's default. A text that does not parse stays a
+/// string, and the type check then rejects it.
 fn typed_by(default: &Value, text: &str) -> Value {
     let as_yaml = || yaml::read(text).ok();
     let fallback = || Value::String(text.to_owned());
@@ -183,7 +185,7 @@ fn typed_by(default: &Value, text: &str) -> Value {
 
 fn checked(keys: &Keys, source: Source, mut tree: Value, faults: &mut Vec<Fault>) -> Layer {
     let mut found = structure(keys, &mut tree);
-    // serde stops at its first error: take the faulty value out and try again, to report all.
+    // serde stops at its first error. To report all of them, remove the invalid value and retry.
     while found.len() <= yaml::FAULTS_MAX
         && let Err(fault) = types(&tree)
     {
@@ -208,7 +210,7 @@ fn checked(keys: &Keys, source: Source, mut tree: Value, faults: &mut Vec<Fault>
     Layer { source, tree }
 }
 
-/// A fault whose place is not yet looked up.
+/// An error whose position in the source has not been looked up yet.
 struct Found {
     path: KeyPath,
     aim: Aim,
@@ -226,7 +228,8 @@ impl Found {
     }
 }
 
-/// Takes out of the tree what is no section or no key, and empty sections.
+/// Removes unknown sections and keys from the tree and returns the errors for them. Also removes
+/// empty sections.
 fn structure(keys: &Keys, tree: &mut Value) -> Vec<Found> {
     let mut found = Vec::new();
     prune(keys, &KeyPath::default(), tree, &mut found);
@@ -296,8 +299,8 @@ fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Found
     });
 }
 
-/// Does the same for entries that are sections of their own. A list where names belong, or names
-/// where a list belongs, are a fault of the value's type.
+/// Like `prune`, for the entries of a key. A list in place of a map, or a map in place of a list,
+/// is left for the type check to report.
 fn prune_entries(keys: &Keys, key: &KeyPath, value: &mut Value, found: &mut Vec<Found>) {
     match value {
         Value::Sequence(items) => {
@@ -370,7 +373,8 @@ fn types(tree: &Value) -> Result<Settings, Found> {
     })
 }
 
-/// Turns serde's one message format, "invalid KIND: FOUND, expected EXPECTED", into data.
+/// Converts a serde message, which has the form "invalid KIND: FOUND, expected EXPECTED", into a
+/// `Problem`.
 fn bad_value(path: &KeyPath, tree: &Value, message: &str) -> Problem {
     let (_, expected) = message.split_once(", expected ").unwrap_or(("", message));
     let (expected, hint) = match expected.split_once(HINT_MARK) {
@@ -387,13 +391,13 @@ fn bad_value(path: &KeyPath, tree: &Value, message: &str) -> Problem {
     }
 }
 
-/// Stands for a value that must not be shown.
+/// Printed in place of a secret value.
 pub(crate) const HIDDEN: &str = "(hidden)";
 
-/// What the names of keys have in them whose values must not be shown.
+/// The value of a key is secret if its path contains one of these words.
 const SECRET_WORDS: [&str; 2] = ["password", "secret"];
 
-/// A value as it may appear in messages: passwords and secrets are not shown.
+/// Formats a value for an error message. Passwords and secrets are hidden.
 pub(crate) fn shown(path: &KeyPath, value: &Value) -> String {
     let path = path.to_string();
     match SECRET_WORDS.iter().any(|word| path.contains(word)) {
@@ -402,7 +406,8 @@ pub(crate) fn shown(path: &KeyPath, value: &Value) -> String {
     }
 }
 
-/// A value as a reader of the log expects it: a text without quotes, entries with what they say.
+/// Formats a value for the log: strings without quotes, entries with their contents. Secrets are
+/// hidden.
 pub(crate) fn plain(path: &KeyPath, value: &Value) -> String {
     match (shown(path, value), value) {
         (shown, _) if shown == HIDDEN => shown,
@@ -423,7 +428,7 @@ fn words_for(expected: &str) -> &str {
     }
 }
 
-/// Explains what YAML made of a value that looks right to its writer.
+/// Returns a hint for a value that looks right but that YAML reads as another type.
 fn yaml_trap(value: &Value, shown: &str, expected: &str) -> Option<String> {
     match value {
         Value::Null => Some("set a value, or remove the key to use its default".to_owned()),

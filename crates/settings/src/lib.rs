@@ -1,10 +1,13 @@
-//! What the operator wrote: YAML files, environment variables and options into typed values.
+//! Loads the broker's configuration from YAML files, `rabbitmq.conf`, environment variables and
+//! options.
 //!
-//! One call, [`load()`], lays the sources over the built-in defaults and answers with [`Settings`]
-//! or with every fault it found, each with its place, the key's path and what to do next. This
-//! crate knows no running broker: `server` turns settings into the options of each crate.
-//! Policy files are read here, too: of the rules this crate knows those of policies, so that a
-//! file can be judged before a broker sees it. Only this crate reads YAML.
+//! [`load()`] merges these sources over the built-in defaults. It returns the typed [`Settings`],
+//! or every error that it found, each with its position, the key's path and what to do next. This
+//! crate does not touch a running broker: `server` converts the settings into the options of each
+//! crate.
+//!
+//! [`load_policies`] reads policy files and validates them with the policy rules of `broker-core`,
+//! so that a file can be checked before a broker sees it. No other crate parses YAML.
 
 mod encoding;
 mod error;

@@ -1,8 +1,9 @@
-//! From sources to settings: reads the layers, lays them over each other, checks the whole.
+//! Loads the settings: reads the layers, merges them and validates the result.
 //!
-//! Order, later wins key by key: built-in defaults, the configuration file, `conf.d/*.yaml` beside
-//! it by name, environment variables by name, options in the order given. Lists are replaced, not
-//! joined. The `config` crate does the laying over each other; it sees value trees only.
+//! Later sources override earlier ones, key by key: built-in defaults, RabbitMQ's configuration,
+//! the configuration file, `conf.d/*.yaml` beside it in name order, environment variables in name
+//! order, and options in the order given. Lists are replaced, not concatenated. The `config` crate
+//! does the merging and sees only value trees.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -21,27 +22,27 @@ use crate::sections::{Settings, Tls};
 use crate::validate;
 use crate::yaml;
 
-/// Environment variables that start so are keys: `SLUICEMQ__LIMITS__HEARTBEAT`.
+/// The prefix of environment variables that set a key, as in `SLUICEMQ__LIMITS__HEARTBEAT`.
 pub const VARIABLE_PREFIX: &str = "SLUICEMQ__";
 
 /// A configuration file larger than this is not read.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// More files than this in `conf.d` are not read.
+/// The largest number of files in `conf.d`. More are an error.
 pub const CONF_D_FILES_MAX: usize = 256;
 
 /// Where settings come from.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
-    /// A `rabbitmq.conf`, or the folder that has it, whose settings are taken over as far as they mean something
-    /// here.
+    /// A `rabbitmq.conf`, or the directory that contains it. Its settings are applied where this
+    /// broker has an equivalent.
     pub rabbitmq_conf: Option<PathBuf>,
-    /// The configuration file of `--config`; none: defaults, variables and options alone.
+    /// The file given with `--config`. Without one, only the other sources apply.
     pub file: Option<PathBuf>,
     /// Environment variables; those with [`VARIABLE_PREFIX`] or `RABBITMQ_`, and those that a
     /// `rabbitmq.conf` refers to, are used.
     pub variables: Vec<(OsString, OsString)>,
-    /// Options that stand for one key.
+    /// Command-line options that each set one key.
     pub assignments: Vec<Assignment>,
 }
 
@@ -50,7 +51,7 @@ pub struct Sources {
 pub enum Assignment {
     /// `--set KEY=VALUE`, as written.
     Set(String),
-    /// An option of its own for a key, such as `--data-dir` for `node.data_dir`.
+    /// A dedicated option for a key, such as `--data-dir` for `node.data_dir`.
     Named {
         /// The option, with its dashes.
         option: &'static str,
@@ -64,17 +65,17 @@ pub enum Assignment {
 /// The result of a load.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The settings that count.
+    /// The effective settings.
     pub settings: Settings,
     /// The files that were read, in order.
     pub files: Vec<PathBuf>,
     /// Keys whose value is not the built-in default, by path.
     pub changed: Vec<Changed>,
-    /// What became of each setting of the `rabbitmq.conf`.
+    /// How each setting of the `rabbitmq.conf` was used.
     pub rabbitmq_conf: Vec<ConfLine>,
-    /// Environment variables with RabbitMQ's prefix that mean nothing here.
+    /// `RABBITMQ_` environment variables that are not supported.
     pub unknown_variables: Vec<String>,
-    /// What is not followed in RabbitMQ's other files and variables, such as `advanced.config`.
+    /// Unsupported settings in RabbitMQ's other files and variables, such as `advanced.config`.
     pub other_findings: Vec<Finding>,
 }
 
@@ -86,10 +87,11 @@ impl Loaded {
     }
 }
 
-/// Reads all sources and lays them over the defaults.
+/// Reads all sources and merges them over the defaults.
 ///
 /// # Errors
-/// All faults of all layers together; if there are none, those of the whole.
+/// Returns the errors of all layers together. If there are none, returns the errors from validating
+/// the merged settings.
 pub fn load(sources: &Sources) -> Result<Loaded, SettingsError> {
     let keys = Keys::new();
     // These layers are read first, because they can supply what a rabbitmq.conf lacks.
@@ -151,7 +153,7 @@ fn stop_on(faults: Vec<Fault>) -> Result<(), SettingsError> {
     }
 }
 
-/// The file itself, then `conf.d/*.yaml` beside it, sorted by name.
+/// Returns the file itself, followed by `conf.d/*.yaml` beside it, sorted by name.
 pub(crate) fn config_files(file: &Path, faults: &mut Vec<Fault>) -> Vec<PathBuf> {
     let mut files = vec![file.to_owned()];
     let folder = file.with_file_name("conf.d");
@@ -169,13 +171,13 @@ pub(crate) fn yaml_files(folder: &Path) -> Result<Vec<PathBuf>, String> {
     files_in(folder, "yaml")
 }
 
-/// The files with this ending, by name.
+/// Returns the directory's files with this extension, sorted by name. Hidden files are skipped.
 pub(crate) fn files_in(folder: &Path, ending: &str) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).map_err(|error| error.to_string())? {
         let entry = entry.map_err(|error| error.to_string())?;
         let path = entry.path();
-        // Kubernetes keeps its own folders and links with a dot in front beside the files.
+        // Kubernetes keeps hidden directories and links beside the mounted files.
         let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
         if path
             .extension()
@@ -199,7 +201,8 @@ pub(crate) fn read_text(path: &Path, faults: &mut Vec<Fault>) -> Option<String> 
     bounded_text(path, FILE_BYTES_MAX, faults)
 }
 
-/// The file's text, or a fault if it cannot be read, is larger than `bytes_max` or no text.
+/// Returns the file's text. Records an error if the file cannot be read, is larger than `bytes_max`
+/// or cannot be decoded.
 fn bounded_text(path: &Path, bytes_max: u64, faults: &mut Vec<Fault>) -> Option<String> {
     let text = match bounded_octets(path, bytes_max) {
         Ok(Some(octets)) => written_text(octets).map_err(|why| Fault {
@@ -221,10 +224,10 @@ fn too_large(path: &Path, max_bytes: u64) -> Fault {
     }
 }
 
-/// The file's octets, or `None` if it is larger than `bytes_max`.
+/// Returns the file's bytes, or `None` if it is larger than `bytes_max`.
 fn bounded_octets(path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>>> {
     let mut octets = Vec::new();
-    // One byte more than allowed tells "too large" without trusting the file's announced size.
+    // Reading one extra byte detects an oversized file without trusting its reported size.
     fs::File::open(path)?
         .take(bytes_max + 1)
         .read_to_end(&mut octets)?;
@@ -251,7 +254,7 @@ fn variable_layers(
     variables: &[(OsString, OsString)],
     faults: &mut Vec<Fault>,
 ) -> Vec<Layer> {
-    // By name, because the order of the environment is nobody's intention.
+    // Sort by name, because the order of the environment is arbitrary.
     let ours: BTreeMap<&str, &OsString> = variables
         .iter()
         .filter_map(|(name, value)| Some((name.to_str()?, value)))
@@ -324,8 +327,8 @@ fn assignment_layers(
     layers
 }
 
-/// Makes paths ones that can be opened, relative to the configuration file's folder, and finds
-/// the default one of `policies.path`.
+/// Resolves relative paths against the configuration file's directory, and looks there for the
+/// default of `policies.path`.
 fn settle_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
     let folder = file.with_file_name("");
@@ -361,10 +364,10 @@ fn settle_paths(settings: &mut Settings, file: Option<&Path>) {
     }
 }
 
-/// Reads a file of plain data, YAML or JSON (which YAML contains), into a type.
+/// Deserializes a YAML or JSON file. JSON is a subset of YAML.
 ///
 /// # Errors
-/// The file cannot be read, is no YAML, or does not have the type's shape.
+/// The file cannot be read, is not valid YAML, or does not match `T`.
 pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, SettingsError> {
     let mut faults = Vec::new();
     let Some(text) = bounded_text(path, STRUCTURED_BYTES_MAX, &mut faults) else {
@@ -380,7 +383,8 @@ pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T,
             problem,
         }],
     };
-    // Large JSON is read by the YAML parser, too: one reader, one set of error texts.
+    // The YAML parser also reads large JSON files, so that both formats get the same error
+    // messages.
     let tree = yaml::read(&text).map_err(|why| fault(why.place, why.key, why.problem))?;
     serde_path_to_error::deserialize(tree).map_err(|error| {
         let at = KeyPath::from(error.path());
@@ -394,5 +398,5 @@ pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T,
     })
 }
 
-/// Files of definitions may hold tens of thousands of queues.
+/// The size limit for [`read_structured`]. A definitions file may hold tens of thousands of queues.
 const STRUCTURED_BYTES_MAX: u64 = 64 << 20;

@@ -1,4 +1,4 @@
-//! Layers laid over each other by the `config` crate, and what differs from the defaults then.
+//! Merges layers with the `config` crate, and finds the keys that differ from their defaults.
 
 use config::{Config, ConfigError, Map, ValueKind};
 use serde_yaml::Value;
@@ -10,18 +10,18 @@ use crate::layer::{self, Layer, last_word};
 use crate::sections::Settings;
 use crate::yaml::Aim;
 
-/// A key that somebody set to something else than its default.
+/// A key whose value differs from its default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
     /// The key's full path.
     pub key: String,
-    /// Its value on one line; a secret is not shown.
+    /// The value on one line. Secrets are hidden.
     pub value: String,
-    /// Who set it last.
+    /// The source that set it last.
     pub origin: Origin,
 }
 
-/// The settings that count: for each key the value of the last layer that has it.
+/// Returns the effective settings: each key has the value of the last layer that sets it.
 pub(crate) fn settle(layers: &[Layer]) -> Result<Settings, SettingsError> {
     let stack = layers.iter().fold(Config::builder(), |stack, layer| {
         stack.add_source(Tree(layer.tree.clone()))
@@ -30,7 +30,8 @@ pub(crate) fn settle(layers: &[Layer]) -> Result<Settings, SettingsError> {
         .build()
         .and_then(Config::try_deserialize)
         .map_err(|error| {
-            // Each layer was read as `Settings` alone, so their sum can be, too.
+            // Not expected: each layer alone deserialized as `Settings`, so the merged tree does
+            // too.
             let problem = Problem::Unreadable {
                 why: error.to_string(),
             };
@@ -44,7 +45,7 @@ pub(crate) fn settle(layers: &[Layer]) -> Result<Settings, SettingsError> {
         })
 }
 
-/// A value tree as a source of the `config` crate.
+/// Adapts a YAML tree to the `config` crate's `Source` trait.
 #[derive(Clone, Debug)]
 struct Tree(Value);
 
@@ -82,7 +83,7 @@ fn converted(value: &Value) -> config::Value {
     config::Value::new(None, kind)
 }
 
-/// Keys whose value is not the default, with the layer that set them.
+/// Returns the keys whose value is not the default, each with the source that set it.
 pub(crate) fn changed(keys: &Keys, layers: &[Layer], settings: &Settings) -> Vec<Changed> {
     let Ok(tree) = serde_yaml::to_value(settings) else {
         return Vec::new();
@@ -99,7 +100,7 @@ pub(crate) fn changed(keys: &Keys, layers: &[Layer], settings: &Settings) -> Vec
         .collect()
 }
 
-/// Keys whose values differ between two settings, by path.
+/// Returns the full paths of the keys whose values differ between two settings.
 pub fn differing_keys(one: &Settings, other: &Settings) -> Vec<String> {
     let keys = Keys::new();
     let trees = [one, other].map(serde_yaml::to_value);

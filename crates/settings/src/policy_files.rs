@@ -1,7 +1,7 @@
-//! Policy files: YAML to policies that the rules have accepted, or every fault with its place.
+//! Reads YAML policy files into validated policies, or reports every error with its position.
 //!
-//! A file is judged whole and without a broker. What only a broker knows, whether a virtual host
-//! exists, is not looked at here. Sizes and time spans may carry units.
+//! Files are validated as a whole and without a broker, so this module does not check whether a
+//! virtual host exists. Sizes and durations may have units. The entry point is [`load_policies`].
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use crate::load::{read_text, unreadable, yaml_files};
 use crate::scalar::{ByteSize, ScalarError, Span};
 use crate::yaml::{self, Aim};
 
-/// What policy files say, all of it acceptable to the rules.
+/// The validated contents of a set of policy files.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PolicyFiles {
     /// The files, in the order in which they were read.
@@ -35,10 +35,10 @@ pub struct PolicyFiles {
     pub defaults: Vec<FileDefaults>,
 }
 
-/// Reads a policy file and the folder `NAME.d` beside it, or a folder of `*.yaml`.
+/// Reads a policy file and the directory `NAME.d` beside it, or a directory of `*.yaml` files.
 ///
 /// # Errors
-/// The errors of every file, up to a limit per file. Nothing of the files may then be applied.
+/// Returns the errors of every file, up to a limit per file. None of the files may then be applied.
 pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
     let mut faults = Vec::new();
     let files = files_of(path, &mut faults);
@@ -58,7 +58,7 @@ pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
     }
 }
 
-/// The files that a path stands for.
+/// Returns the policy files that a path refers to.
 pub(crate) fn files_of(path: &Path, faults: &mut Vec<Fault>) -> Vec<PathBuf> {
     let (mut files, folder) = if path.is_dir() {
         (Vec::new(), path.to_owned())
@@ -124,7 +124,7 @@ struct Reader<'a> {
 
 const VHOST_KEYS: [&str; 3] = ["policies", "operator_policies", "defaults"];
 
-/// Each with the spelling of the HTTP API where that differs.
+/// The keys of a policy, including the HTTP API's spelling where it differs.
 const POLICY_KEYS: [&str; 6] = [
     "name",
     "pattern",
@@ -155,7 +155,8 @@ impl Reader<'_> {
         });
     }
 
-    /// A mapping whose keys are texts; `None` with a fault for anything else, empty for nothing.
+    /// Returns the entries of a mapping that have string keys. Null counts as an empty mapping. Any
+    /// other value, and any other key, is reported and skipped.
     fn section<'v>(
         &mut self,
         path: &KeyPath,
@@ -312,7 +313,7 @@ impl Reader<'_> {
         if is_empty || self.fault_count > faults_before {
             return;
         }
-        // The rules know defaults as a definition without a pattern.
+        // Validate the defaults as a policy with an empty pattern.
         let form = PolicyForm {
             pattern: Some(Term::text("")),
             definition: Some(definition.clone()),
@@ -458,7 +459,7 @@ impl Reader<'_> {
     }
 }
 
-/// A definition's value; sizes and time spans in the unit of the key.
+/// Converts a value of a definition. Sizes and durations become integers in the key's unit.
 fn with_unit(key: &str, value: &Value) -> Result<Term, ScalarError> {
     let Value::String(text) = value else {
         return Ok(term(value));

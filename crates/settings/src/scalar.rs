@@ -1,7 +1,7 @@
-//! The values an operator writes as one word: sizes, time spans, addresses, watermarks, limits.
+//! Scalar setting types: sizes, durations, listen addresses, watermarks, limits and enums.
 //!
-//! Each type reads the text forms that its documentation lists and prints a form that it reads
-//! again. Nothing here knows files, keys or layers; who found a bad value names the place.
+//! Each type parses the forms that its documentation lists, and prints a form that it can parse
+//! again. A [`ScalarError`] has no file or key; the caller adds them.
 
 mod byte_size;
 mod count_limit;
@@ -24,15 +24,15 @@ pub use secret::Secret;
 pub use timeout::Timeout;
 pub use watermark::Watermark;
 
-/// A value that could not be read from its text.
+/// An error from parsing a scalar.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{found:?} is not {expected}{}", hint.as_deref().map(|h| format!(": {h}")).unwrap_or_default())]
 pub struct ScalarError {
     /// The text as written.
     pub found: String,
-    /// What the type reads, in words that follow "expected".
+    /// A description of the valid values, worded to follow "expected".
     pub expected: &'static str,
-    /// What to write instead, where the text shows what was meant.
+    /// What to write instead, if that can be inferred from the text.
     pub hint: Option<String>,
 }
 
@@ -51,7 +51,7 @@ impl ScalarError {
     }
 }
 
-/// Separates the two halves of a message that crosses serde, which carries text only.
+/// Separates the message from the hint in a serde error, which can carry only text.
 pub(crate) const HINT_MARK: &str = " (hint) ";
 
 /// Whether the text means `off`. Tools that read YAML 1.1, such as Helm, turn `off` into `false`.
@@ -59,9 +59,9 @@ pub(crate) fn is_off(text: &str) -> bool {
     matches!(text, "off" | "false")
 }
 
-/// Reads a scalar from YAML: a string by `FromStr`, a number by its digits, `false` as `off` where
-/// the type has that value. Everything else is a type error with the words of `EXPECTED`, so that
-/// `true` or `[]` is never taken for a text.
+/// Implements `Serialize` with `Display` and `Deserialize` with `FromStr`. A YAML number is parsed
+/// from its digits, and `false` is read as `off` if the type has that value. Anything else is a
+/// type error that quotes `EXPECTED`, so `true` or `[]` is never treated as a string.
 macro_rules! serde_as_text {
     ($type:ty) => {
         impl serde::Serialize for $type {
@@ -110,7 +110,8 @@ macro_rules! serde_as_text {
 }
 pub(crate) use serde_as_text;
 
-/// The shape of serde's own "invalid value" message, with the hint behind its mark.
+/// Converts the error to the format of serde's "invalid value" message, with the hint after
+/// [`HINT_MARK`].
 pub(crate) fn across_serde<E: serde::de::Error>(error: &ScalarError) -> E {
     let ScalarError {
         found,
@@ -142,7 +143,7 @@ where
     })
 }
 
-/// Reads a factor, or null for none. Options and variables give it as text.
+/// Deserializes a floating-point factor or null. Options and variables give it as a string.
 pub(crate) fn factor<'de, D>(deserializer: D) -> Result<Option<f64>, D::Error>
 where
     D: serde::Deserializer<'de>,

@@ -1,8 +1,8 @@
-//! Everything that can be set, as types, with the built-in defaults.
+//! The configuration schema: one struct per section and one field per key, with their defaults.
 //!
-//! One struct a section, one field a key: the tree of keys that the loader knows is read off the
-//! serialized defaults, so a field is all that a key needs besides its lines in
-//! `config/broker.yaml`. What the values do to a running broker is decided elsewhere.
+//! The loader derives the set of valid keys from the serialized defaults, so a new key needs only a
+//! field here and its entry in `config/broker.yaml`. The comments in that file, not the ones here,
+//! are the documentation that operators see. `server` applies the values to the broker.
 
 mod flow;
 mod management_tls;
@@ -19,63 +19,63 @@ use crate::scalar::{
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
 
-/// What the operator wrote, laid over the built-in defaults.
+/// The complete configuration: the operator's values merged over the built-in defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// Who the node is and where its data lies.
+    /// The node's identity and data directory.
     pub node: Node,
-    /// Where clients, operators and scrapers connect.
+    /// Listen addresses.
     pub listeners: Listeners,
-    /// What the HTTP API and the metrics look like.
+    /// Options of the HTTP API and the metrics endpoint.
     pub management: Management,
-    /// Encryption of the listeners that have it.
+    /// Settings of the TLS listeners.
     pub tls: Tls,
     /// TLS settings of the HTTP API, where they differ.
     pub management_tls: ManagementTls,
-    /// Who may log in, and how.
+    /// Authentication, and the first user.
     pub auth: Auth,
-    /// What the broker shall hold when it starts.
+    /// Definitions to import at start.
     pub definitions: Definitions,
-    /// Where policies are written.
+    /// The location of the policy files.
     pub policies: Policies,
-    /// The durable store.
+    /// Journal and segment sizes.
     pub storage: Storage,
-    /// When publishers are held for memory.
+    /// The memory limit that blocks publishers.
     pub memory: Memory,
-    /// When publishers are held for disk space.
+    /// The free disk space limit that blocks publishers.
     pub disk: Disk,
-    /// How publishers are held.
+    /// Flow control for queues that are over their capacity.
     pub flow: Flow,
-    /// What one client may ask for.
+    /// Limits for clients.
     pub limits: Limits,
-    /// Quorum queues.
+    /// Defaults for quorum queues.
     pub quorum: Quorum,
-    /// The other nodes.
+    /// Cluster membership.
     pub cluster: Cluster,
-    /// The log.
+    /// Logging.
     pub log: Log,
-    /// The end.
+    /// Graceful shutdown.
     pub shutdown: Shutdown,
 }
 
-/// `node`: who the node is and where its data lies.
+/// `node`: the node's identity and data directory.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Node {
-    /// The node's name in the HTTP API and in metrics; `rabbit@` and the host's name if unset.
+    /// The node's name in the HTTP API and in metrics. Defaults to `rabbit@HOSTNAME`.
     pub name: Option<String>,
-    /// The cluster's name until an operator gives it another over HTTP; the node's if unset.
+    /// The cluster's name, until an operator sets another over HTTP. Defaults to the node's name.
     pub cluster_name: Option<String>,
-    /// The type of queues that name none, in virtual hosts that do not say another.
+    /// The type of queues declared without `x-queue-type`, unless their virtual host has a default.
     pub default_queue_type: QueueType,
     /// The product that the AMQP handshake announces.
     pub product: String,
-    /// The folder that holds everything durable; relative to the working directory.
+    /// The directory for all durable data, relative to the working directory.
     pub data_dir: PathBuf,
 }
 
-/// `listeners`: where the broker waits for connections.
+/// `listeners`: the addresses on which the broker accepts connections.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Listeners {
@@ -91,19 +91,19 @@ pub struct Listeners {
     pub management: Listen,
     /// The HTTP API over TLS.
     pub management_tls: Listen,
-    /// Metrics and health for machines, without login.
+    /// Prometheus metrics and health probes, by default without a login.
     pub metrics: Listen,
-    /// The other nodes.
+    /// Links between cluster nodes.
     pub cluster: Listen,
 }
 
-/// `management`: what the HTTP API and the metrics look like.
+/// `management`: options of the HTTP API and the metrics endpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Management {
-    /// What stands before every path of the HTTP API, such as `/rabbitmq`; nothing if empty.
+    /// The prefix of every HTTP API path, such as `/rabbitmq`. May be empty.
     pub path_prefix: String,
-    /// Whether `/metrics` tells queues, channels and connections apart.
+    /// Whether `/metrics` has separate series per queue, channel and connection.
     pub metrics_per_object: bool,
     /// Whether the metrics listener asks for a user name and password.
     pub metrics_need_login: bool,
@@ -113,65 +113,67 @@ pub struct Management {
     pub cors_max_age: Timeout,
 }
 
-/// `tls`: encryption of the listeners that have it.
+/// `tls`: settings of the TLS listeners.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tls {
-    /// PEM file of the certificate and of those between it and its authority.
+    /// PEM file of the server certificate and its intermediate certificates.
     pub certificate: Option<PathBuf>,
     /// PEM file of the certificate's private key.
     pub private_key: Option<PathBuf>,
     /// Password of encrypted private keys.
     pub key_password: Option<Secret>,
-    /// Other certificates for clients that ask for a name: `NAME=CERTIFICATE:KEY`.
+    /// Certificates for clients that request a server name (SNI), as `NAME=CERTIFICATE:KEY`.
     pub certificates_by_name: Vec<String>,
-    /// PEM file of the authorities that clients' certificates are checked against.
+    /// PEM file of the CA certificates that verify clients.
     pub client_authorities: Option<PathBuf>,
-    /// Whether clients show a certificate.
+    /// Whether clients present a certificate.
     pub client_certificates: ClientCertificates,
     /// Certificate revocation lists, as files or directories.
     pub revocation_lists: Vec<PathBuf>,
     /// Most intermediate certificates in a client's chain.
     pub chain_depth_max: Cap,
-    /// The oldest version that is spoken.
+    /// The oldest version that is accepted.
     pub minimum_version: TlsVersion,
     /// Cipher suites that may be used; empty for all that are safe.
     pub cipher_suites: Vec<String>,
-    /// Which name of a client's certificate EXTERNAL takes for the user's.
+    /// The part of a client certificate that the EXTERNAL mechanism uses as the user name.
     pub login_from: LoginFrom,
-    /// The kind of alternative name that is meant.
+    /// The type of subject alternative name to use, if `login_from` selects one.
     pub login_san_type: SanType,
-    /// Which of the alternative names of that kind, from 0.
+    /// The position among the alternative names of that type, from 0.
     pub login_san_index: u16,
 }
 
-/// `definitions`: what the broker shall hold when it starts.
+/// `definitions`: definitions to import at start.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Definitions {
-    /// A file of definitions that is imported at the start.
+    /// The file or directory to import.
     pub path: Option<PathBuf>,
-    /// Whether a file that was imported already is passed over.
+    /// Whether to skip a file that was already imported and has not changed.
     pub skip_if_unchanged: bool,
 }
 
-/// Numbers of connections and consumers carry their node's in fifteen bits.
+/// The largest node number. Connection and consumer ids hold their node's number in 15 bits.
 pub(crate) const NODE_MAX: u64 = (1 << 15) - 1;
 
 /// `cluster`: which nodes make up the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Cluster {
-    /// This node's number among `nodes`; 0 for a node without a cluster.
+    /// This node's number in `nodes`; 0 for a standalone node.
     pub node: u64,
-    /// Every node, this one too, as `NUMBER@HOST:PORT`; the same on all of them. Several nodes behind one name,
-    /// each at an address of its own, are `FIRST-LAST@NAME:PORT`.
+    /// All nodes, including this one, as `NUMBER@HOST:PORT`. The list is the same on every node.
+    /// Nodes that share one DNS name, each with its own address, are written
+    /// `FIRST-LAST@NAME:PORT`.
     pub nodes: Vec<String>,
-    /// What every node must know to be let in.
+    /// The shared secret that authenticates the nodes.
     pub secret: Secret,
-    /// Whether the links between nodes run through TLS, with the certificate and the authorities of `tls`.
+    /// Whether the links between nodes use TLS, with the certificate and the CAs of the `tls`
+    /// section.
     pub tls: bool,
-    /// Members of a replica group.
+    /// The number of members of a replica group.
     pub group_size: u32,
 }
 
@@ -188,7 +190,7 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// The nodes as numbers and addresses; `None` when one is not written as it must be.
+    /// Returns each node's number and address; `None` if an entry of `nodes` is malformed.
     pub fn members(&self) -> Option<Vec<(u64, String)>> {
         let mut members = Vec::new();
         for node in &self.nodes {
@@ -206,7 +208,7 @@ impl Cluster {
     }
 }
 
-/// `auth`: who may log in, and how.
+/// `auth`: authentication, and the first user.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Auth {
@@ -214,7 +216,7 @@ pub struct Auth {
     pub mechanisms: Vec<String>,
     /// Users that may log in from this machine only.
     pub loopback_users: Vec<String>,
-    /// The user behind the mechanism ANONYMOUS; unset switches the mechanism off.
+    /// The user that the ANONYMOUS mechanism logs in as. `None` disables the mechanism.
     pub anonymous_user: Option<String>,
     /// Password that the mechanism ANONYMOUS logs in with.
     pub anonymous_password: Secret,
@@ -236,48 +238,50 @@ pub struct Auth {
     pub default_read_permission: String,
 }
 
-/// `policies`: where policies are written.
+/// `policies`: the location of the policy files.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Policies {
-    /// A YAML file, or a folder of `*.yaml`; relative to the folder of the configuration file.
+    /// A YAML file or a directory of `*.yaml` files, relative to the configuration file's
+    /// directory.
     pub path: Option<PathBuf>,
 }
 
-/// `storage`: the durable store.
+/// `storage`: journal and segment sizes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Storage {
     /// Size of one journal file.
     pub journal_file_size: ByteSize,
-    /// The journal's files together stay under this size.
+    /// Limit on the total size of the journal files.
     pub journal_cap: ByteSize,
     /// Size of one segment file.
     pub segment_size: ByteSize,
 }
 
-/// `memory`: when publishers are held for memory.
+/// `memory`: the memory limit that blocks publishers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Memory {
-    /// Memory in use above which publishers are held.
+    /// Publishers are blocked while the broker uses more memory than this.
     pub high_watermark: Watermark,
-    /// The publishers' share of it in percent; 0 makes one pool of publishers and consumers.
+    /// The percentage of the watermark for publishers. With 0, publishers and consumers share one
+    /// pool.
     pub producer_percent: u8,
 }
 
-/// `disk`: when publishers are held for disk space.
+/// `disk`: the free disk space limit that blocks publishers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Disk {
-    /// Free space in the data folder's file system below which publishers are held.
+    /// Publishers are blocked while the data directory's file system has less free space than this.
     pub free_limit: ByteSize,
     /// The same as a multiple of the machine's memory; the larger limit applies.
     #[serde(deserialize_with = "crate::scalar::factor")]
     pub free_limit_relative: Option<f64>,
 }
 
-/// `limits`: what one client may ask for.
+/// `limits`: limits for clients.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
@@ -289,15 +293,15 @@ pub struct Limits {
     pub heartbeat: Timeout,
     /// Largest message body.
     pub max_message_size: ByteSize,
-    /// Connections to this node.
+    /// Most connections to this node.
     pub max_connections: u32,
     /// Time for a client to finish the handshake.
     pub handshake_timeout: Span,
-    /// Queues in the cluster.
+    /// Most queues in the cluster.
     pub max_queues: Cap,
-    /// Exchanges in the cluster.
+    /// Most exchanges in the cluster.
     pub max_exchanges: Cap,
-    /// Virtual hosts in the cluster.
+    /// Most virtual hosts in the cluster.
     pub max_vhosts: Cap,
     /// Limits for virtual hosts that have none of their own.
     pub vhost_defaults: Vec<VhostLimits>,
@@ -309,9 +313,9 @@ pub struct Limits {
 pub struct VhostLimits {
     /// Regular expression for the names of the virtual hosts; empty for all.
     pub pattern: String,
-    /// Connections to each of them.
+    /// Most connections to each matching virtual host.
     pub max_connections: Cap,
-    /// Queues in each of them.
+    /// Most queues in each matching virtual host.
     pub max_queues: Cap,
 }
 
@@ -325,57 +329,57 @@ impl Default for VhostLimits {
     }
 }
 
-/// `quorum`: defaults of quorum queues that neither policy nor argument sets.
+/// `quorum`: defaults for quorum queues, used where no policy or queue argument sets a value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quorum {
     /// How long a consumer may keep a delivery without settling it.
     pub consumer_timeout: Timeout,
-    /// What happens then.
+    /// What happens when `consumer_timeout` expires.
     pub consumer_timeout_action: TimeoutAction,
-    /// Returns after which a message is dead-lettered or dropped.
+    /// How often a message can be requeued before it is dead-lettered or dropped.
     pub delivery_limit: Cap,
-    /// What counts as a return.
+    /// Which requeues count towards `delivery_limit`.
     pub delivery_limit_counts: DeliveryLimitCounts,
-    /// How surely dead letters reach their targets.
+    /// The delivery guarantee for dead letters.
     pub dead_letter_strategy: DeadLetterStrategy,
-    /// Which returns are held back.
+    /// Which requeued messages are delayed.
     pub delayed_retry_type: DelayedRetry,
-    /// The delay of the first return.
+    /// The delay after the first requeue.
     pub delayed_retry_min: Span,
     /// The longest delay.
     pub delayed_retry_max: Span,
-    /// By how much the delay grows with each return; linearly if unset.
+    /// The factor by which the delay grows with each requeue. If unset, it grows linearly.
     #[serde(deserialize_with = "crate::scalar::factor")]
     pub delayed_retry_multiplier: Option<f64>,
-    /// By up to how many percent each delay is shortened.
+    /// Each delay is shortened by up to this percentage.
     pub delayed_retry_jitter: u8,
-    /// Whether messages expire behind ones that live longer.
+    /// Whether messages expire anywhere in the queue, not only at its head.
     pub expire_anywhere: bool,
-    /// Returns of one message by one consumer within a minute above which it is reported.
+    /// A message that one consumer requeues more often than this within a minute is reported.
     pub poison_loop_returns: Cap,
     /// Whether a quorum queue can be redeclared as a classic queue.
     pub relaxed_redeclaration: bool,
-    /// Replica groups that the quorum queues of a cluster are spread over.
+    /// The number of replica groups that a cluster spreads its quorum queues over.
     pub groups: u32,
 }
 
-/// `log`: the log.
+/// `log`: logging.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Log {
-    /// Least level that is written, with exceptions for parts of the broker.
+    /// The lowest level that is logged, optionally followed by levels for single components.
     #[serde(deserialize_with = "crate::scalar::log_level")]
     pub level: String,
-    /// Shape of the lines.
+    /// The format of log lines.
     pub format: LogFormat,
 }
 
-/// `shutdown`: the end.
+/// `shutdown`: graceful shutdown.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Shutdown {
-    /// Longest time that a stop may take before the process ends all the same.
+    /// The longest time for a graceful stop. The process then exits anyway.
     pub drain_timeout: Span,
 }
 
@@ -419,7 +423,7 @@ impl Default for Management {
 }
 
 impl Tls {
-    /// Name, certificate and key of an entry of `certificates_by_name`.
+    /// Splits an entry of `certificates_by_name` into the name, certificate file and key file.
     pub fn named_certificate(entry: &str) -> Option<(&str, &str, &str)> {
         let (name, files) = entry.split_once('=')?;
         let (certificate, key) = files.split_once(':')?;

@@ -1,4 +1,4 @@
-//! Loading as a whole: layers in order, and the words of every fault.
+//! Tests of a complete load: the precedence of layers and the text of every error.
 
 use std::ffi::OsString;
 use std::fs;
@@ -12,7 +12,7 @@ mod errors;
 mod layers;
 mod reference_file;
 
-/// A folder with configuration files.
+/// A temporary directory with configuration files.
 struct Folder(TempDir);
 
 impl Folder {
@@ -52,7 +52,7 @@ fn load_text(text: &str) -> Result<Settings, SettingsError> {
     load(&folder.sources()).map(|loaded| loaded.settings)
 }
 
-/// The words of the faults in one file, with the folder left out of its path.
+/// Returns the error messages for one file, with the directory removed from its path.
 fn complaint(text: &str) -> String {
     let folder = Folder::new().with("broker.yaml", text);
     without_folder(

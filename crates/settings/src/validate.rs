@@ -1,4 +1,4 @@
-//! Rules that a value's type cannot hold: ranges, and keys that depend on each other.
+//! Validates what the types cannot express: ranges, and keys that depend on each other.
 
 use broker_core::pattern::Pattern;
 use serde_yaml::Value;
@@ -11,7 +11,7 @@ use crate::scalar::{ByteSize, Cap, ClientCertificates, Listen, Timeout};
 use crate::sections::{NODE_MAX, Quorum, Settings, Tls};
 use crate::yaml::Aim;
 
-/// A rule that the settings break.
+/// A violated rule, with the key that violates it.
 pub(crate) struct Broken {
     path: KeyPath,
     rule: String,
@@ -22,7 +22,7 @@ pub(crate) const MECHANISMS: [&str; 4] = ["ANONYMOUS", "AMQPLAIN", "PLAIN", "EXT
 
 /// rabbitmq: frames smaller than this cannot carry the handshake of every client.
 const FRAME_BYTES_MIN: u64 = 8192;
-/// A frame is held in memory whole.
+/// Bounded because a whole frame is held in memory.
 pub(crate) const FRAME_BYTES_MAX: u64 = 16 << 20;
 /// amqp 1.4.2.6: tune carries the heartbeat as 16-bit seconds.
 const HEARTBEAT_MS_MAX: u64 = u16::MAX as u64 * 1000;
@@ -30,7 +30,7 @@ const HEARTBEAT_MS_MAX: u64 = u16::MAX as u64 * 1000;
 const MESSAGE_BYTES_MAX: u64 = 512 << 20;
 const JOURNAL_FILE_BYTES_MIN: u64 = 1 << 20;
 const JOURNAL_FILE_BYTES_MAX: u64 = 1 << 30;
-/// One file is written while another is emptied.
+/// One journal file is written while another is being emptied.
 const JOURNAL_FILES_MIN: u64 = 2;
 const JOURNAL_CAP_BYTES_MAX: u64 = 1 << 40;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
@@ -40,7 +40,7 @@ pub(crate) const CONNECTIONS_MAX: u32 = 1_000_000;
 const GROUPS_MAX: u32 = 256;
 
 impl Broken {
-    /// The fault, at the place of the layer that has the last word on the key.
+    /// Converts the violation to an error located in the last layer that sets the key.
     pub(crate) fn fault(self, keys: &Keys, layers: &[Layer], settings: &Settings) -> Fault {
         let path = self.path;
         let tree = serde_yaml::to_value(settings).unwrap_or_else(|_| keys.defaults().clone());
@@ -61,7 +61,7 @@ impl Broken {
     }
 }
 
-/// Every rule that the settings break.
+/// Returns every rule that the merged settings violate.
 pub(crate) fn whole(settings: &Settings) -> Vec<Broken> {
     let mut broken = Vec::new();
     tls(settings, &mut broken);
@@ -366,7 +366,7 @@ fn quorum(settings: &Settings, broken: &mut Vec<Broken>) {
     delayed_retry(&settings.quorum, broken);
 }
 
-/// The most that a delay grows with one return.
+/// The largest factor by which the retry delay can grow with one requeue.
 const RETRY_MULTIPLIER_MAX: f64 = 1000.0;
 
 fn delayed_retry(quorum: &Quorum, broken: &mut Vec<Broken>) {

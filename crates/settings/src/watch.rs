@@ -1,6 +1,6 @@
-//! Whether files have changed, told by what the system says of them and not by reading them.
+//! Detects changes to files from their metadata, without reading them.
 //!
-//! Links are followed: Kubernetes changes a mounted folder by turning a link.
+//! Symbolic links are followed, because Kubernetes updates a mounted directory by replacing a link.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::load;
 use crate::policy_files;
 
-/// What a set of files looked like at one moment. Two that are equal mean: nothing was written.
+/// The metadata of a set of files at one moment. Equal fingerprints mean that nothing was written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint(Vec<(PathBuf, Option<Stamp>)>);
 
@@ -22,7 +22,7 @@ struct Stamp {
 }
 
 impl Fingerprint {
-    /// Of these files.
+    /// Returns the fingerprint of these files.
     pub fn of_files<'a>(files: impl IntoIterator<Item = &'a Path>) -> Self {
         Self(
             files
@@ -32,13 +32,13 @@ impl Fingerprint {
         )
     }
 
-    /// Of a configuration file and its `conf.d`.
+    /// Returns the fingerprint of a configuration file and its `conf.d`.
     pub fn of_configuration(file: &Path) -> Self {
         let files = load::config_files(file, &mut Vec::new());
         Self::of_files(files.iter().map(PathBuf::as_path))
     }
 
-    /// Of a policy file or a folder of them.
+    /// Returns the fingerprint of a policy file or a directory of policy files.
     pub fn of_policies(path: &Path) -> Self {
         let files = policy_files::files_of(path, &mut Vec::new());
         Self::of_files(files.iter().map(PathBuf::as_path))

@@ -1,8 +1,9 @@
-//! The only reader of YAML text: text to value tree, and back from a path to line and column.
+//! Parses YAML into a value tree ([`read`]) and finds the line and column of a path ([`locate`]).
+//! All YAML input goes through this module.
 //!
-//! The tree carries no places, and serde hands them out only with an error. So `locate` reads the
-//! text a second time and fails on purpose where the path leads: the error knows the place. It
-//! runs only when there is a fault to report.
+//! The tree has no positions, and serde reports a position only with an error. `locate` therefore
+//! parses the text again, fails deliberately at the path, and takes the position from that error.
+//! It runs only when a position has to be reported.
 
 mod expansion;
 mod merge;
@@ -34,7 +35,7 @@ pub(crate) fn too_many_faults() -> Problem {
     }
 }
 
-/// A text that is no tree.
+/// An error from parsing a text into a tree.
 #[derive(Debug)]
 pub(crate) struct TextFault {
     pub(crate) place: Option<Place>,
@@ -157,7 +158,7 @@ fn syntax_hint(text: &str, place: Option<Place>, why: &str) -> Option<String> {
         .then(|| "indent with spaces, not tabs".to_owned())
 }
 
-/// What of a path's end is meant.
+/// Which part of the path's last entry to locate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Aim {
     Key,
@@ -166,8 +167,8 @@ pub(crate) enum Aim {
     Value,
 }
 
-/// Where in `text` the path's key or value stands; `None` if the path is not there.
-/// A merged key is located in the mapping that it was merged from.
+/// Returns the position of the path's key or value in `text`; `None` if the path is not there. A
+/// merged key is located in the mapping that it was merged from.
 pub(crate) fn locate(text: &str, path: &KeyPath, aim: Aim) -> Option<Place> {
     let place = locate_written(text, path, aim);
     if place.is_some() || !merge::is_used(text) {
@@ -206,7 +207,7 @@ impl<'de> DeserializeSeed<'de> for Seek<'_> {
 }
 
 impl Seek<'_> {
-    /// A leaf: the place, if the path ends here.
+    /// Visits a scalar. Raises the deliberate error if the path ends here.
     fn leaf<E: serde::de::Error>(&self) -> Result<(), E> {
         if self.steps.is_empty() {
             Err(E::custom(HERE))
@@ -290,7 +291,7 @@ impl<'de> Visitor<'de> for Seek<'_> {
         Ok(())
     }
 
-    /// A tagged value, `!tag value`: the tag is no step of the path.
+    /// Visits a tagged value, `!tag value`. The tag is not a segment of the path.
     fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<(), A::Error> {
         let (_, tagged) = data.variant::<IgnoredAny>()?;
         tagged.newtype_variant_seed(self)
@@ -302,7 +303,8 @@ fn drain_seq<'de, A: SeqAccess<'de>>(mut items: A) -> Result<(), A::Error> {
     Ok(())
 }
 
-/// Says whether a key is the wanted one, or fails on it.
+/// Returns whether a mapping key is the wanted one. With `fail`, a match raises the deliberate
+/// error instead.
 struct SeekKey<'a> {
     wanted: &'a Step,
     fail: bool,
@@ -369,7 +371,7 @@ impl<'de> Visitor<'de> for SeekKey<'_> {
     }
 }
 
-/// A value as the operator would write it on one line.
+/// Formats a value on one line for an error message. Of a mapping, only the keys are shown.
 pub(crate) fn show(value: &Value) -> String {
     match value {
         Value::Null => "no value".to_owned(),
@@ -388,7 +390,7 @@ pub(crate) fn show(value: &Value) -> String {
     }
 }
 
-/// A value with all that is in it, on one line. What is unset is left out.
+/// Formats a value and all of its contents on one line. Null entries are omitted.
 pub(crate) fn on_one_line(value: &Value) -> String {
     match value {
         Value::Sequence(items) => {
@@ -405,7 +407,7 @@ pub(crate) fn on_one_line(value: &Value) -> String {
     }
 }
 
-/// A key as text, as `locate` compares it.
+/// Formats a key in the form that `locate` compares.
 pub(crate) fn show_key(key: &Value) -> String {
     match key {
         Value::String(s) => s.clone(),

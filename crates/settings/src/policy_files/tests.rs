@@ -1,4 +1,4 @@
-//! Policy files: what is read, and the words for what is wrong.
+//! Tests of reading policy files, and of their error messages.
 
 use std::fs;
 
@@ -20,7 +20,7 @@ impl Folder {
         path
     }
 
-    /// The faults of a single file, without the folder's name.
+    /// Returns the error messages for a single file, with the directory removed from its path.
     fn faults(&self, text: &str) -> Vec<String> {
         let path = self.write("policies.yaml", text);
         let error = load_policies(&path).expect_err("faults");

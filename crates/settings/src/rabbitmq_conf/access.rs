@@ -41,8 +41,9 @@ fn mechanisms(conf: &mut Translation<'_>) {
     }
 }
 
-/// If the chain also admits internal users on their own, ignoring another backend admits fewer
-/// users than the file does, not more.
+/// Downgrades unsupported auth backends from an error to a warning if the chain also accepts
+/// internal users on their own. Ignoring the other backends then admits fewer users than the file
+/// does, not more.
 fn backends(conf: &mut Translation<'_>) {
     let entries = conf.entries;
     let position = |index: usize| &entries[index].words[1];

@@ -1,4 +1,4 @@
-//! What the operator is told about RabbitMQ's configuration.
+//! Reports to the operator how RabbitMQ's configuration was used.
 
 use std::fmt;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::error::{Fault, Origin, Problem};
 
-/// What one line, or a quoted value that spans several, says.
+/// One parsed line, or several lines if a quoted value spans them.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Statement {
     Setting { name: String, value: String },
@@ -14,7 +14,7 @@ pub(super) enum Statement {
     Invalid,
 }
 
-/// A setting with its place. Not `Debug`, because the value may be a password.
+/// A setting with its origin. Not `Debug`, because the value may be a password.
 pub(super) struct Entry {
     /// The key as it was written.
     pub(super) name: String,
@@ -47,7 +47,7 @@ impl Entry {
         }
     }
 
-    /// Returns an error that names the entry's key and place.
+    /// Returns an error that names the entry's key and origin.
     pub(super) fn fault(&self, problem: Problem) -> Fault {
         Fault {
             origin: self.origin.clone(),
@@ -70,7 +70,7 @@ pub(super) fn key_matches(pattern: &str, words: &[String]) -> bool {
     words.next().is_none()
 }
 
-/// Of several entries with the same key, the last one applies.
+/// Marks all but the last of the entries that have the same key.
 pub(super) fn mark_overridden(entries: &mut [Entry]) {
     let mut seen = HashSet::new();
     for entry in entries.iter_mut().rev() {

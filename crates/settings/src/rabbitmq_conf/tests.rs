@@ -1,4 +1,4 @@
-//! RabbitMQ's configuration, loaded as a whole.
+//! Tests that load a complete RabbitMQ configuration.
 
 use std::fs;
 use std::path::PathBuf;

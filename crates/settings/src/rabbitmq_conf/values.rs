@@ -12,7 +12,7 @@ pub(super) fn plain(value: &str) -> Converted {
     Ok(value.into())
 }
 
-/// An encrypted value would otherwise become the password itself.
+/// Rejects an encrypted value, which would otherwise be used literally as the password.
 pub(super) fn secret(value: &str) -> Converted {
     match value.starts_with("encrypted:") {
         true => Err("a value that is not encrypted; use $(VARIABLE) to keep it out of the file"),
@@ -39,7 +39,8 @@ pub(super) fn user_or_none(value: &str) -> Converted {
     }
 }
 
-/// `2GB` and `2G` are powers of 1000, `2GiB` and `2Gi` powers of 1024, in any letter case.
+/// Converts a size. `2GB` and `2G` are powers of 1000, `2GiB` and `2Gi` powers of 1024, in any
+/// letter case.
 pub(super) fn size(value: &str) -> Converted {
     const EXPECTED: &str = "a number of bytes, or a size such as 500MB or 2GiB";
     let unit = value.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
@@ -70,7 +71,8 @@ pub(super) fn seconds(value: &str) -> Converted {
     }
 }
 
-/// Milliseconds. Users disable a timeout with a number of many years.
+/// Converts a timeout in milliseconds. A value beyond the supported range becomes `off`, because
+/// users disable a timeout by setting it to many years.
 pub(super) fn timeout(value: &str) -> Converted {
     let is_beyond_range = value.parse::<u128>().is_ok() && value.parse::<Span>().is_err();
     match is_unlimited(value) || is_beyond_range {

@@ -7,9 +7,9 @@ use super::{ScalarError, serde_as_text};
 
 /// A number of bytes.
 ///
-/// Read: digits with an optional fraction and one of `B`, `kB`, `MB`, `GB`, `TB` (powers of 1000)
-/// or `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024). A number without unit counts bytes. `K`, `M`
-/// and `G` alone are refused: half of the world reads them as 1000, the other half as 1024.
+/// Parsed from digits with an optional fraction, followed by `B`, `kB`, `MB`, `GB`, `TB` (powers of
+/// 1000) or `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024). A number without a unit means bytes. `K`,
+/// `M` and `G` alone are rejected, because they could mean powers of either 1000 or 1024.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(u64);
 
@@ -25,24 +25,24 @@ const UNITS: [(&str, u64); 8] = [
     ("kB", 1_000),
 ];
 
-/// More digits behind the point than this cannot change a byte count that anybody means.
+/// The most digits after the decimal point. No realistic size needs more.
 const FRACTION_DIGITS_MAX: usize = 9;
 
 impl ByteSize {
     pub(crate) const EXPECTED: &'static str =
         "a size: a whole number of bytes, or a number with a unit such as 64MiB or 100MB";
 
-    /// A size of so many bytes.
+    /// Creates a size from a number of bytes.
     pub const fn bytes(bytes: u64) -> Self {
         Self(bytes)
     }
 
-    /// A size of so many units of 1024 × 1024 bytes.
+    /// Creates a size from a number of mebibytes.
     pub const fn mib(mib: u64) -> Self {
         Self(mib << 20)
     }
 
-    /// The number of bytes.
+    /// Returns the number of bytes.
     pub const fn as_bytes(self) -> u64 {
         self.0
     }
@@ -90,7 +90,8 @@ fn unit_scale(unit: &str) -> Result<u64, Option<String>> {
     })
 }
 
-/// `number` × `scale`, cut to whole bytes; `None` if it is no number or too large.
+/// Returns `number` × `scale`, truncated to whole bytes; `None` if `number` is invalid or the
+/// result is too large.
 fn scaled(number: &str, scale: u64) -> Option<u64> {
     let (whole, fraction) = match number.split_once('.') {
         Some((_, "")) => return None,

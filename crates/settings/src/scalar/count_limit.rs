@@ -1,26 +1,26 @@
-//! A count that may be without limit: `20`, `unlimited`.
+//! An optional limit on a count: `20`, `unlimited`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::{ScalarError, serde_as_text};
 
-/// The most there may be of something.
+/// An upper limit on a count.
 ///
-/// Read: a whole number from 0 to 4294967295, or `unlimited`. A negative number means `unlimited`
-/// too, because RabbitMQ's limits write it so.
+/// Parsed from a whole number from 0 to 4294967295, or `unlimited`. A negative number also means
+/// `unlimited`, as in RabbitMQ's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Cap {
     /// No limit.
     Unlimited,
-    /// At most so many.
+    /// At most this many.
     AtMost(u32),
 }
 
 impl Cap {
     pub(crate) const EXPECTED: &'static str = "a whole number from 0 to 4294967295, or unlimited";
 
-    /// The limit, if there is one.
+    /// Returns the limit, or `None` if there is none.
     pub const fn limit(self) -> Option<u32> {
         match self {
             Self::Unlimited => None,

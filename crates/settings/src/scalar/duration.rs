@@ -1,4 +1,4 @@
-//! A span of time with a unit: `30m`, `500ms`, `1h30m`.
+//! A duration with a unit: `30m`, `500ms`, `1h30m`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::{ScalarError, serde_as_text};
 
-/// A span of time in whole milliseconds.
+/// A duration in whole milliseconds.
 ///
-/// Read: whole numbers with `ms`, `s`, `m`, `h` or `d`, the larger unit first (`1h30m`). A number
-/// without unit counts **milliseconds**, as timeouts in RabbitMQ's configuration do.
+/// Parsed from whole numbers with `ms`, `s`, `m`, `h` or `d`, larger units first (`1h30m`). A
+/// number without a unit means **milliseconds**, as for timeouts in RabbitMQ's configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span {
     ms: u64,
@@ -23,29 +23,30 @@ const UNITS: [(&str, u64); 5] = [
     ("ms", 1),
 ];
 
-/// Spans stay far from the end of the clock's range, so that a deadline can always be added up.
+/// The longest duration. It is far below the clock's range, so computing a deadline cannot
+/// overflow.
 const SPAN_MS_MAX: u64 = 3650 * 86_400_000;
 
 impl Span {
     pub(crate) const EXPECTED: &'static str = "a duration of at most 3650d: a whole number of milliseconds, or whole numbers with units \
          such as 500ms, 30m or 1h30m";
 
-    /// A span of so many milliseconds.
+    /// Creates a duration from milliseconds.
     pub const fn ms(ms: u64) -> Self {
         Self { ms }
     }
 
-    /// A span of so many seconds.
+    /// Creates a duration from seconds.
     pub const fn seconds(seconds: u64) -> Self {
         Self { ms: seconds * 1000 }
     }
 
-    /// The span in milliseconds.
+    /// Returns the duration in milliseconds.
     pub const fn as_ms(self) -> u64 {
         self.ms
     }
 
-    /// The span as the standard library's type.
+    /// Converts to a [`Duration`].
     pub const fn as_duration(self) -> Duration {
         Duration::from_millis(self.ms)
     }

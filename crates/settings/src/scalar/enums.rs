@@ -1,4 +1,4 @@
-//! Settings that are one word out of a few.
+//! Settings whose value is one of a fixed set of words.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,7 +19,7 @@ macro_rules! word {
         impl $type {
             pub(crate) const EXPECTED: &'static str = $expected;
 
-            /// The word as it is written in files.
+            /// Returns the value as it is written in configuration files.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$word => $text),+ }
             }
@@ -51,82 +51,82 @@ word! {
     TimeoutAction, "one of close, cancel, return",
     /// The channel is closed with 406 PRECONDITION_FAILED.
     Close = "close",
-    /// The consumer is cancelled, if its client understands that; else the channel is closed.
+    /// The consumer is cancelled if its client supports that. Otherwise the channel is closed.
     Cancel = "cancel",
-    /// Only the late delivery goes back to its queue.
+    /// Only the late delivery is requeued.
     Return = "return",
 }
 
 word! {
     /// A type of queue.
     QueueType, "one of classic, quorum",
-    /// One place.
+    /// A classic queue, which is not replicated.
     Classic = "classic",
-    /// A replicated log.
+    /// A quorum queue, which is stored in a replicated log.
     Quorum = "quorum",
 }
 
 word! {
     /// What counts towards a quorum queue's delivery limit.
     DeliveryLimitCounts, "one of returns, failures",
-    /// Every return: nack, reject, recover, lost connection, timeout.
+    /// Every requeue: nack, reject, recover, lost connection, timeout.
     Returns = "returns",
     /// Only failures: reject and lost connection.
     Failures = "failures",
 }
 
 word! {
-    /// When a lever of flow control is used.
+    /// Which clients receive a flow control signal (`channel.flow` or `connection.blocked`).
     Lever, "one of auto, always, never",
-    /// With clients that are known to bear it.
+    /// Clients that are known to handle the signal.
     Auto = "auto",
-    /// With every client.
+    /// All clients.
     Always = "always",
-    /// With none.
+    /// No clients.
     Never = "never",
 }
 
 word! {
-    /// How surely dead letters reach their targets.
+    /// The delivery guarantee for dead letters.
     DeadLetterStrategy, "one of at-most-once, at-least-once",
-    /// Published once, without waiting.
+    /// Published once, without waiting for a confirm.
     AtMostOnce = "at-most-once",
     /// Kept until the targets have confirmed.
     AtLeastOnce = "at-least-once",
 }
 
 word! {
-    /// Which returns are held back before they are delivered again.
+    /// Which requeued messages are delayed before they are delivered again.
     DelayedRetry, "one of disabled, all, failed, returned",
-    /// None.
+    /// No messages.
     Disabled = "disabled",
-    /// All.
+    /// All requeued messages.
     All = "all",
-    /// Rejects and lost connections.
+    /// Messages requeued by a reject or a lost connection.
     Failed = "failed",
-    /// The others.
+    /// Messages requeued for any other reason.
     Returned = "returned",
 }
 
 word! {
-    /// The shape of log lines.
+    /// The format of log lines.
     LogFormat, "one of auto, text, json",
     /// Text; with colours if standard error is a terminal.
     Auto = "auto",
     /// Text without colours.
     Text = "text",
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json = "json",
 }
 
 word! {
-    /// Whether clients show a TLS certificate.
+    /// Whether clients present a TLS certificate.
     ClientCertificates, "one of off, optional, required",
-    /// They are not asked.
+    /// No certificate is requested.
     Off = "off",
-    /// They may.
+    /// A client may present one.
     Optional = "optional",
-    /// They must.
+    /// A client must present one.
     Required = "required",
 }
 
@@ -140,27 +140,27 @@ word! {
 }
 
 word! {
-    /// Which name of a client's certificate is the user's.
+    /// The part of a client certificate that is used as the user name.
     LoginFrom, "one of distinguished_name, common_name, subject_alternative_name",
     /// The whole subject.
     DistinguishedName = "distinguished_name",
     /// The common name.
     CommonName = "common_name",
-    /// An alternative name.
+    /// A subject alternative name.
     SubjectAlternativeName = "subject_alternative_name",
 }
 
 word! {
-    /// A kind of alternative names.
+    /// A type of subject alternative name (SAN).
     SanType, "one of dns, ip, email, uri, other_name",
-    /// A host's name.
+    /// A DNS name.
     Dns = "dns",
-    /// An address.
+    /// An IP address.
     Ip = "ip",
-    /// A mailbox.
+    /// An email address.
     Email = "email",
     /// A URI.
     Uri = "uri",
-    /// A name of another kind.
+    /// An X.509 `otherName`.
     OtherName = "other_name",
 }

@@ -1,4 +1,4 @@
-//! Where a listener waits for connections: `5672`, `127.0.0.1:5673`, `[::]:5672`, `off`.
+//! A listener's address: `5672`, `127.0.0.1:5673`, `[::]:5672`, `off`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -6,17 +6,17 @@ use std::str::FromStr;
 
 use super::{ScalarError, is_off, serde_as_text};
 
-/// A listener's place, or that there is none.
+/// The address that a listener binds to, or `off`.
 ///
-/// Read: `PORT` or `:PORT` (every interface), `IP:PORT`, `[IPv6]:PORT`, `localhost:PORT` (the
-/// IPv4 loopback address), `off`. Port 0 lets the system choose a free port.
+/// Parsed from `PORT` or `:PORT` (all interfaces), `IP:PORT`, `[IPv6]:PORT`, `localhost:PORT` (the
+/// IPv4 loopback address) or `off`. Port 0 lets the system choose a free port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Listen {
     /// No listener.
     Off,
-    /// On every interface: IPv6 and IPv4 where the system has both, IPv4 alone where it has not.
+    /// All interfaces: IPv6 and IPv4 if the system has both, otherwise IPv4 only.
     Everywhere(Port),
-    /// On one address.
+    /// One address.
     At(SocketAddr),
 }
 

@@ -1,21 +1,21 @@
-//! A text that must not be shown: passwords.
+//! A string that must not be printed, such as a password.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A secret text. It prints as dots, so a log line or an error that holds one stays harmless.
+/// A secret string. Its `Debug` form is a row of dots, so it cannot leak into logs or errors.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Wraps a text.
+    /// Wraps a string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself, for the one place that needs it.
+    /// Returns the plain text. Call this only where the secret is used.
     pub fn reveal(&self) -> &str {
         &self.0
     }

@@ -1,4 +1,4 @@
-//! What each scalar reads, what it refuses, and that it reads what it prints.
+//! Tests of what each scalar type accepts and rejects, and that it parses what it prints.
 
 use std::fmt::{Debug, Display};
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use super::*;
 
-/// Each text reads as the value, and what the value prints reads as the same value again.
+/// Asserts that each text parses to its value, and that the printed value parses to it again.
 #[track_caller]
 fn reads<T>(cases: &[(&str, T)])
 where

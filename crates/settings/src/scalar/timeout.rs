@@ -1,18 +1,18 @@
-//! A span of time after which something happens, or never: `60s`, `off`.
+//! A timeout that can be disabled: `60s`, `off`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::{ScalarError, Span, is_off, serde_as_text};
 
-/// When patience ends.
+/// An optional timeout.
 ///
-/// Read: everything that [`Span`] reads, or `off`.
+/// Parsed from any form that `TimeSpan` accepts, or `off`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Timeout {
-    /// Never.
+    /// No timeout.
     Off,
-    /// After this span.
+    /// Expires after this duration.
     After(Span),
 }
 
@@ -20,7 +20,7 @@ impl Timeout {
     pub(crate) const EXPECTED: &'static str =
         "a duration such as 30s, 30m or 1h30m (a plain number means milliseconds), or off";
 
-    /// The span in milliseconds, if there is one.
+    /// Returns the timeout in milliseconds, or `None` if it is off.
     pub const fn as_ms(self) -> Option<u64> {
         match self {
             Self::Off => None,

@@ -1,20 +1,20 @@
-//! A level of memory: a share of what the machine has, or a size.
+//! A memory threshold: a fraction of the available memory, or an absolute size.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::{ByteSize, ScalarError, serde_as_text};
 
-/// How much memory may be in use before publishers are held.
+/// How much memory may be in use before publishers are blocked.
 ///
-/// Read: a number from 0 to 1 (a share, `0.6`; 0 holds every publisher at once, as in RabbitMQ)
-/// or a size with a unit (`2GiB`). A whole number above 1 is refused: it might mean either.
+/// Parsed from a fraction from 0 to 1 (`0.6`; 0 blocks all publishers, as in RabbitMQ) or a size
+/// with a unit (`2GiB`). A plain number above 1 is rejected as ambiguous.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Watermark {
-    /// A share from 0.0 to 1.0 of the memory that the process may use (the control group's limit
-    /// if there is one, else the machine's).
+    /// A fraction from 0.0 to 1.0 of the memory that the process may use: the cgroup limit if there
+    /// is one, otherwise the machine's memory.
     Share(f64),
-    /// A size, whatever the machine has.
+    /// An absolute size.
     Size(ByteSize),
 }
 
@@ -22,7 +22,7 @@ impl Watermark {
     pub(crate) const EXPECTED: &'static str =
         "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
 
-    /// The level in bytes on a machine that lets the process use `total_bytes`.
+    /// Returns the threshold in bytes for a process that may use `total_bytes`.
     pub fn bytes_of(self, total_bytes: u64) -> u64 {
         match self {
             Self::Share(share) => (total_bytes as f64 * share) as u64,
@@ -59,7 +59,7 @@ impl fmt::Display for Watermark {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match self {
             Self::Share(share) => write!(f, "{share}"),
-            // Without a unit a size would be read as a share.
+            // Without a unit, the size would be parsed as a fraction.
             Self::Size(size) if size.to_string().ends_with(|c: char| c.is_ascii_digit()) => {
                 write!(f, "{size}B")
             }

@@ -1,7 +1,7 @@
-//! The section `flow`, whose levers may be set for libraries, users and virtual hosts, too.
+//! The `flow` section, with its overrides per client library, user and virtual host.
 //!
-//! What the entries under a list or under names hold is known from their serialized defaults, as the
-//! sections' keys are: every field has one. Which word wins is decided elsewhere.
+//! As for sections, the valid keys of an entry are derived from its serialized defaults, so every
+//! field has a default. This module does not decide which override takes precedence.
 
 use std::collections::BTreeMap;
 
@@ -9,65 +9,66 @@ use serde::{Deserialize, Serialize};
 
 use crate::scalar::{ByteSize, Lever, Span};
 
-/// `flow`: how publishers of overfull queues are held.
+/// `flow`: how publishers to a queue that is over its capacity are blocked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Flow {
     /// Longest time that a message waits for an overfull queue.
     pub hold_timeout: Span,
-    /// Time between two log lines about a held channel.
+    /// Interval between log lines about a blocked channel.
     pub hold_notify_period: Span,
-    /// Time after `channel.flow` in which publishes that were under way come without blame.
+    /// Time after `channel.flow` during which publishes that were already in flight are tolerated.
     pub grace: Span,
-    /// Waiting bytes of one channel that stay in memory.
+    /// Limit on one channel's parked bytes in memory.
     pub park_memory: ByteSize,
-    /// Waiting bytes of one channel on disk.
+    /// Limit on one channel's parked bytes on disk.
     pub park_disk: ByteSize,
-    /// Waiting bytes of all channels that stay in memory.
+    /// Limit on all channels' parked bytes in memory.
     pub park_memory_total: ByteSize,
-    /// Waiting bytes of all channels on disk.
+    /// Limit on all channels' parked bytes on disk.
     pub park_disk_total: ByteSize,
-    /// Who is sent `channel.flow`.
+    /// Which clients receive `channel.flow`.
     pub channel_flow: Lever,
-    /// Who is told `connection.blocked`.
+    /// Which clients receive `connection.blocked`.
     pub blocked_notice: Lever,
-    /// What is known of client libraries beyond the built-in table, or against it.
+    /// Entries that extend or override the built-in table of client libraries.
     pub clients: Vec<FlowClient>,
-    /// Other words for the connections of one user, by name.
+    /// Overrides for the connections of a user, by user name.
     pub users: BTreeMap<String, FlowUser>,
-    /// Other words for the connections to one virtual host, by name.
+    /// Overrides for the connections to a virtual host, by its name.
     pub vhosts: BTreeMap<String, FlowVhost>,
 }
 
-/// An entry of `flow.clients`: what is known of one library.
+/// An entry of `flow.clients`: how one client library reacts to flow control.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FlowClient {
-    /// What it calls itself.
+    /// The product name that the library announces.
     pub product: String,
-    /// The beginning of its platform; empty fits any.
+    /// A prefix of the platform that it announces. Empty matches any platform.
     pub platform: String,
-    /// It stops publishing on `channel.flow`; unset says nothing of it.
+    /// Whether it stops publishing on `channel.flow`; `None` if this entry does not specify it.
     pub obeys_flow: Option<bool>,
-    /// `connection.blocked` stops its acks as well; unset says nothing of it.
+    /// Whether it also stops sending acks on `connection.blocked`; `None` if this entry does not
+    /// specify it.
     pub stops_acks_when_blocked: Option<bool>,
 }
 
-/// An entry of `flow.users`; what is unset is as it is for everybody.
+/// An entry of `flow.users`. Unset fields inherit the general setting.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FlowUser {
-    /// Whether the user's clients are sent `channel.flow`.
+    /// Whether the user's clients receive `channel.flow`.
     pub channel_flow: Option<Lever>,
-    /// Whether they are told `connection.blocked`.
+    /// Whether they receive `connection.blocked`.
     pub blocked_notice: Option<Lever>,
 }
 
-/// An entry of `flow.vhosts`; what is unset is as it is for everybody.
+/// An entry of `flow.vhosts`. Unset fields inherit the general setting.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FlowVhost {
-    /// Whether clients are sent `channel.flow`.
+    /// Whether clients receive `channel.flow`.
     pub channel_flow: Option<Lever>,
 }
 

@@ -1,4 +1,4 @@
-//! The words of faults, in full: they are what an operator sees at the worst moment.
+//! Checks the full text of error messages, because operators rely on them when a start fails.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Which layer wins, and what the paths in it are relative to.
+//! Tests of the precedence of layers, and of how relative paths are resolved.
 
 use super::*;
 

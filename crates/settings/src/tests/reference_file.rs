@@ -1,4 +1,4 @@
-//! `config/broker.yaml` is the reference: it must say exactly what the code does.
+//! Checks that the reference file, `config/broker.yaml`, matches the keys and defaults in the code.
 
 use super::*;
 use crate::key_path::KeyPath;
@@ -37,7 +37,7 @@ fn the_reference_file_lists_every_key_and_no_other() {
             "{key} is not in broker.yaml"
         );
     }
-    // The other direction is what `load` checks: an unknown key is a fault.
+    // `load` checks the other direction, because an unknown key is an error.
     assert!(
         keys.all().len() > 30,
         "the tree of keys was not read: {:?}",
@@ -68,7 +68,7 @@ fn the_environment_and_options_reach_every_key_of_the_reference_file() {
         let Some(value) = KeyPath::dotted(&key).value(&tree) else {
             continue;
         };
-        // A null is the absence of a value, which only a file can write.
+        // Only a file can set a key to null.
         let Some(written) = written(value) else {
             continue;
         };

@@ -52,7 +52,7 @@ struct Counter {
 }
 
 impl Counter {
-    /// Counts one value with so many bytes of text.
+    /// Counts one value that has `bytes` bytes of text.
     fn count<E: Error>(&mut self, bytes: usize) -> Result<(), E> {
         if self.values_left == 0 || self.bytes_left < bytes {
             self.is_exceeded = true;

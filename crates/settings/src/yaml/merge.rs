@@ -25,7 +25,7 @@ pub(super) fn apply(tree: &mut Value) -> Result<(), KeyPath> {
     merge(tree).map_err(path_of)
 }
 
-/// Returns the steps of an error innermost first.
+/// Merges recursively. An error holds the path of the invalid merge key, innermost step first.
 fn merge(value: &mut Value) -> Result<(), Vec<Step>> {
     match value {
         Value::Sequence(items) => {
