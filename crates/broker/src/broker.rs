@@ -4,28 +4,25 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::Refusal;
-use broker_core::UserName;
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, Metadata, MetadataChange, Outcome, QueueGone};
+use broker_core::{Refusal, UserName};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
 
-use crate::apply::QueueGroup;
-use crate::clock;
-use crate::counters::MessageCounts;
-use crate::durability::{METADATA_STREAM, StoreOwner, stream_of};
-use crate::error::OpenError;
-use crate::flow::patrol;
-use crate::metadata_store::{MetadataMachine, Waiting};
-use crate::node::Node;
+use crate::base::clock;
+use crate::base::error::OpenError;
+use crate::client::outbox;
+use crate::engine::apply::QueueGroup;
+use crate::engine::{Node, flow_monitor};
+use crate::lifecycle::flush::{METADATA_STREAM, StoreOwner, stream_of};
+use crate::lifecycle::recovery;
+use crate::lifecycle::startup::Startup;
+use crate::log::completion::Origin;
+use crate::metadata::{MetadataMachine, Waiting};
 use crate::options::BrokerOptions;
-use crate::origin::Origin;
-use crate::outbox;
-use crate::queue::Lane;
-use crate::recovery;
+use crate::queue::{Lane, timers};
 use crate::session::{Session, SessionOptions, SessionShared};
-use crate::startup::Startup;
-use crate::timers;
+use crate::stats::counters::MessageCounts;
 
 /// How often ends of messages are written that found no publish to ride along with.
 const SETTLE_TICK: Duration = Duration::from_millis(10);
@@ -95,7 +92,7 @@ impl Broker {
             broker.node.me.clone(),
         ));
         tokio::spawn(tick(broker.node.me.clone()));
-        tokio::spawn(patrol::run(broker.node.me.clone()));
+        tokio::spawn(flow_monitor::run(broker.node.me.clone()));
         Ok(broker)
     }
 
@@ -138,7 +135,7 @@ impl Broker {
             path: options.data_dir.clone(),
             source,
         })?;
-        let (storage, recovery) = crate::loss::open_storage(&options)?;
+        let (storage, recovery) = crate::lifecycle::data_loss::open_storage(&options)?;
         let node = Arc::new_cyclic(|me| Node::new(me.clone(), options, storage));
         let replayed = recovery::recover(&node, recovery)?;
         let failing = node.me.clone();
@@ -187,7 +184,7 @@ impl Broker {
                     SoloGroup::open(NODE, stream, machine, journal.clone(), &commits)
                 }
             };
-            crate::groups::staging_of(&node.me, number, group)
+            crate::log::staging_of(&node.me, number, group)
         });
         node.groups.open(stagings.collect(), |group| {
             node.replicates(Lane::Group(group))

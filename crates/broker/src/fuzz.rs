@@ -1,7 +1,6 @@
 //! Fuzz harnesses for the broker's own formats. The targets in `crates/fuzz` call them.
 
-pub mod records;
-
+pub use crate::format::fuzz as records;
 pub use crate::replication::fuzz as wire;
 
 #[cfg(test)]

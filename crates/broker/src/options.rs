@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use broker_core::flow::Levers;
 use broker_core::metadata::{Defaults, Metadata};
 
-use crate::flow::FlowOptions;
+use crate::client::flow::FlowOptions;
 
 /// How a node runs. Sizes in bytes.
 #[derive(Clone, Debug)]

@@ -5,18 +5,27 @@
 //! time, never across an await; lock order queue, then staging, then holder, then outbox. What
 //! needs another queue (dead letters) or the metadata (deletion) is handed back in [`After`].
 
-mod arrival;
-mod asking;
-mod clients;
-mod cold;
-mod emptying;
-mod logged;
+pub(crate) mod admission;
+mod consumers;
+mod dead_letter;
+pub(crate) mod deliver;
+mod delivery_watermark;
+mod dispatch;
+mod enqueue;
+mod lazy_load;
+mod leadership;
+mod log_throttle;
+mod memory_limit;
+pub(crate) mod parked;
+mod persist;
+mod purge;
+pub(crate) mod remote_wait_list;
+pub(crate) mod resident;
 mod scratch;
-mod storm;
-mod succession;
-mod told;
-mod uncommitted;
+mod size_estimate;
+pub(crate) mod timers;
 mod unreadable;
+mod wait_list;
 
 use std::sync::Arc;
 
@@ -32,32 +41,31 @@ use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
 use storage::{Location, Run, StoreId, Tier};
 
-pub(crate) use self::arrival::Arrivals;
-use self::clients::LazyClients;
-use self::cold::{Cold, StateLock};
+use self::admission::{Gate, Load, QueueSize};
+use self::consumers::LazyClients;
+use self::dead_letter::Letter;
+use self::delivery_watermark::Uncommitted;
+use self::lazy_load::{Cold, StateLock};
+use self::log_throttle::Storms;
 use self::scratch::Scratch;
-use self::storm::Storms;
-use self::uncommitted::Uncommitted;
-pub(crate) use self::unreadable::Unreadable;
-use crate::bounds::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
-use crate::clock;
-use crate::content::{Batch, Content, LoadedBlob};
-use crate::dead_letterer::Departing;
-use crate::deliver;
-use crate::firehose::TraceCopy;
-use crate::flow::gate::{Gate, Load, QueueSize};
-use crate::flow::memory::QueueMemory;
-use crate::holder::Holder;
-use crate::ledger::Ledger;
-use crate::node::Node;
-use crate::observe::deaths::{DeathStrategy, QueueDeaths};
-use crate::observe::incidents::IncidentKind;
-use crate::progress::Progress;
-use crate::record::Lengths;
-use crate::standing::Standing;
-use crate::tenants::in_hand::Counts;
+use crate::base::clock;
+use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
+use crate::client::channel_state::Holder;
+use crate::client::unacked_quota::Counts;
+use crate::engine::Node;
+use crate::engine::dead_letter::Departing;
+use crate::engine::firehose::TraceCopy;
+use crate::format::batch::Lengths;
+use crate::format::checkpoint::Ledger;
+use crate::format::delivery_state::Standing;
+use crate::format::message_ref::{Batch, Content, LoadedBlob};
+use crate::log::republish_progress::Progress;
+use crate::resources::memory::QueueMemory;
+use crate::stats::deaths::{DeathStrategy, QueueDeaths};
+use crate::stats::incidents::IncidentKind;
 
-use told::Letter;
+pub(crate) use self::enqueue::Arrivals;
+pub(crate) use self::unreadable::Unreadable;
 
 /// Which driver a queue has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,42 +5,21 @@
 //! node reach queues that are led elsewhere is in `calls` and `attachment`, and the other side of it in
 //! `inward`.
 
-mod address_book;
-mod aftermath;
-mod alarms;
-mod attachment;
-mod attachments;
-mod away;
 mod backup;
-mod balance;
-pub(crate) mod calls;
-mod capacity;
-pub(crate) mod enquiry;
-mod errands;
-mod figures;
+pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-mod group_size;
-pub(crate) mod identity;
-mod install;
-mod inward;
-mod json_file;
-mod known;
-mod leases;
-pub(crate) mod members;
-mod roll_call;
-pub(crate) mod roster;
-mod settled;
-mod sizes;
+pub(crate) mod gossip;
+mod lease;
+pub(crate) mod membership;
+pub(crate) mod peer_query;
+mod protocol;
+mod protocol_convert;
+mod protocol_key;
+mod protocol_validate;
+pub(crate) mod proxy;
+pub(crate) mod rpc;
 mod snapshot;
-mod translation;
-mod up_to_date;
-mod validation;
-mod wire;
-mod wire_key;
-mod withheld;
-
-pub(crate) use self::settled::LastSettles;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -58,18 +37,20 @@ use parking_lot::Mutex;
 use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
 use tokio::time::Instant;
 
-pub(crate) use self::away::{AwayLane, AwayReceipt, message_bytes, refused_places, write_refused};
-pub(crate) use self::calls::{CallError, RemoteGot};
-pub(crate) use self::roll_call::RollCall;
-use crate::apply::QueueGroup;
-use crate::data_dir::{self, RESTORED};
-use crate::durability::{METADATA_STREAM, stream_of};
-use crate::error::OpenError;
-use crate::files::Files;
-use crate::groups::LOCAL_LANE;
-use crate::ledger::Checkpoint;
-use crate::metadata_store::MetadataMachine;
-use crate::node::Node;
+use self::failover::{cleanup, fencing, resync, settle_replay};
+use self::gossip::{alarms, queue_depth, queue_stats};
+use self::lease::{barrier, grant, renew};
+use self::membership::{address_book, group_size, identity, nodes, rebalance};
+use self::proxy::{consumer, publish, registry, server};
+use crate::base::data_dir::{self, RESTORED};
+use crate::base::error::OpenError;
+use crate::engine::Node;
+use crate::engine::apply::QueueGroup;
+use crate::format::checkpoint::Checkpoint;
+use crate::format::journal_index::Files;
+use crate::lifecycle::flush::{METADATA_STREAM, stream_of};
+use crate::log::LOCAL_LANE;
+use crate::metadata::MetadataMachine;
 use crate::options::BrokerOptions;
 use crate::queue::{Lane, Queue};
 
@@ -142,30 +123,30 @@ pub(crate) struct Replication {
     is_starting: AtomicBool,
     metadata: OnceLock<Arc<RaftGroup<MetadataMachine>>>,
     groups: OnceLock<Vec<Arc<RaftGroup<QueueGroup>>>>,
-    pub(crate) attachments: attachments::Attachments,
-    calls: calls::Calls,
+    pub(crate) attachments: registry::Attachments,
+    calls: rpc::Calls,
     /// With the version of the metadata that they are of.
     demands: Mutex<(u64, group_size::Demands)>,
-    aftermath: aftermath::Aftermath,
-    unsent: attachment::Unsent,
-    inward: inward::Guests,
-    published: away::Published,
-    balance: balance::Balance,
-    settled: settled::Settled,
-    withheld: withheld::Withheld,
-    told: sizes::Told,
-    known: known::Known,
-    leases: leases::Leases,
-    up_to_date: up_to_date::UpToDate,
+    aftermath: cleanup::Aftermath,
+    unsent: consumer::Unsent,
+    inward: server::Guests,
+    published: publish::Published,
+    balance: rebalance::Balance,
+    settled: settle_replay::Settled,
+    withheld: fencing::Withheld,
+    told: queue_depth::Told,
+    known: barrier::Known,
+    leases: grant::Leases,
+    up_to_date: renew::UpToDate,
     alarms_told: alarms::AlarmsTold,
     /// Other nodes that want to lead nothing.
     drained: Mutex<BTreeSet<NodeId>>,
-    hearsay: figures::Hearsay,
-    unanswered: roll_call::Unanswered,
-    nodes: roster::Nodes,
+    hearsay: queue_stats::Hearsay,
+    unanswered: resync::Unanswered,
+    nodes: nodes::Nodes,
     address_book: address_book::AddressBook,
     identity: OnceLock<Arc<NodeIdentity>>,
-    informant: OnceLock<Arc<dyn enquiry::Informant>>,
+    informant: OnceLock<Arc<dyn peer_query::Informant>>,
     /// When the others were told last what tenants have open here.
     tenants_told: Mutex<Option<Instant>>,
 }
@@ -191,7 +172,7 @@ pub(crate) fn stream_of_control(store: StoreId) -> Option<StreamId> {
 impl Replication {
     /// To be called within a runtime.
     pub(crate) fn new(options: ClusterOptions, data_dir: &Path) -> Self {
-        let nodes = roster::Nodes::of(&options.members, options.alone);
+        let nodes = nodes::Nodes::of(&options.members, options.alone);
         Self {
             nodes,
             address_book: address_book::AddressBook::load(data_dir),
@@ -207,24 +188,24 @@ impl Replication {
             is_starting: AtomicBool::new(true),
             metadata: OnceLock::new(),
             groups: OnceLock::new(),
-            attachments: attachments::Attachments::default(),
-            calls: calls::Calls::default(),
+            attachments: registry::Attachments::default(),
+            calls: rpc::Calls::default(),
             demands: Mutex::default(),
-            aftermath: aftermath::Aftermath::default(),
-            unsent: attachment::Unsent::default(),
-            inward: inward::Guests::default(),
-            published: away::Published::default(),
-            balance: balance::Balance::default(),
-            settled: settled::Settled::default(),
-            withheld: withheld::Withheld::default(),
-            told: sizes::Told::default(),
-            known: known::Known::default(),
-            leases: leases::Leases::default(),
-            up_to_date: up_to_date::UpToDate::default(),
+            aftermath: cleanup::Aftermath::default(),
+            unsent: consumer::Unsent::default(),
+            inward: server::Guests::default(),
+            published: publish::Published::default(),
+            balance: rebalance::Balance::default(),
+            settled: settle_replay::Settled::default(),
+            withheld: fencing::Withheld::default(),
+            told: queue_depth::Told::default(),
+            known: barrier::Known::default(),
+            leases: grant::Leases::default(),
+            up_to_date: renew::UpToDate::default(),
             alarms_told: alarms::AlarmsTold::default(),
             drained: Mutex::default(),
-            hearsay: figures::Hearsay::default(),
-            unanswered: roll_call::Unanswered::default(),
+            hearsay: queue_stats::Hearsay::default(),
+            unanswered: resync::Unanswered::default(),
         }
     }
 
@@ -418,9 +399,9 @@ impl Replication {
                     source,
                 })?;
             }
-            tokio::spawn(roster::tend(node.me.clone()));
+            tokio::spawn(nodes::tend(node.me.clone()));
             if options.alone {
-                tokio::spawn(roster::forget_others(node.me.clone()));
+                tokio::spawn(nodes::forget_others(node.me.clone()));
             }
             Ok(())
         })

@@ -1,5 +1,11 @@
 //! One client's standing: user, vhost, limits, its outbox and what it owns.
 
+mod access;
+pub(crate) mod channel;
+mod control_exchange;
+pub(crate) mod incoming_body;
+pub(crate) mod limits;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,17 +20,17 @@ use broker_core::{Refusal, UserName, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::channel::Channel;
-use crate::flow::memory::ConnectionMemory;
-use crate::flow::session::SessionFlow;
-use crate::holder::Holder;
-use crate::node::Node;
-use crate::observe::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
-use crate::outbox::{OUTBOX_MARK, Outbox};
+use self::channel::Channel;
+use self::limits::Paced;
+use crate::admin::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
+use crate::base::wait::until;
+use crate::client::channel_state::Holder;
+use crate::client::connection_block::SessionFlow;
+use crate::client::outbox::{OUTBOX_MARK, Outbox};
+use crate::client::signals::{Signal, Signals};
+use crate::engine::Node;
 use crate::queue::Queue;
-use crate::signals::{Signal, Signals};
-use crate::tenants::Paced;
-use crate::until::until;
+use crate::resources::memory::ConnectionMemory;
 
 /// The mechanism by which channels of other nodes are said to have logged in.
 pub(crate) const GUEST_MECHANISM: &str = "(another node)";
@@ -391,7 +397,7 @@ impl Session {
     }
 
     /// Returns the accounting for this connection's partly received messages.
-    pub fn incoming_bodies(&self) -> crate::IncomingBodies {
+    pub fn incoming_bodies(&self) -> crate::session::incoming_body::IncomingBodies {
         crate::IncomingBodies::new(self.node.clone(), self.shared.clone())
     }
 

@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use broker_core::queue::{Effects, EntryId};
 
-use crate::content::Content;
+use crate::format::message_ref::Content;
 
 /// Items that a thread keeps room for in each list: a few prefetch windows.
 const KEPT_MAX: usize = 4_096;

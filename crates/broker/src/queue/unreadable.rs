@@ -7,9 +7,9 @@ use broker_core::queue::{Delivery, EntryId, HolderId};
 use broker_core::{Millis, Timestamp};
 
 use super::{Queue, QueueState};
-use crate::content::Content;
-use crate::node::Node;
-use crate::observe::incidents::IncidentKind;
+use crate::engine::Node;
+use crate::format::message_ref::Content;
+use crate::stats::incidents::IncidentKind;
 
 /// How long such a message is set aside. Nothing is cheap about reading a broken disk.
 const TRY_AGAIN_AFTER: Millis = Millis(300_000);

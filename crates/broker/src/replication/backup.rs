@@ -3,9 +3,9 @@
 use broker_core::metadata::QueueId;
 use cluster::{NodeId, Skill};
 
-use super::wire::{Answer, Call, Wire};
-use crate::backup::{Reply, Step};
-use crate::node::Node;
+use super::protocol::{Answer, Call, Wire};
+use crate::engine::Node;
+use crate::engine::backup_source::{Reply, Step};
 
 impl Node {
     /// Runs one step of a backup on another node.

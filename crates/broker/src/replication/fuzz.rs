@@ -5,29 +5,29 @@ use broker_core::VhostName;
 use broker_core::refusal::Tenant;
 use bytes::Bytes;
 
-use super::figures::Figures;
-use super::wire::{
+use super::gossip::queue_stats::Figures;
+use super::gossip::tenant_usage::Open;
+use super::protocol::{
     self, Answer, Attach, Call, Wire, WireCause, WireConsumer, WireMessage, WireSettlement,
 };
-use super::wire_key::WireKey;
-use crate::RoutingKey;
-use crate::backup::{Reply, Step};
-use crate::fuzz::records;
-use crate::tenants::elsewhere::Open;
+use super::protocol_key::WireKey;
+use crate::engine::backup_source::{Reply, Step};
+use crate::format::fuzz;
+use crate::format::routing_key::RoutingKey;
 
 /// Runs one input. Returns whether it is a valid message.
 ///
 /// # Panics
 /// A message that was accepted changes when it is encoded again or stored.
 pub fn run(input: &[u8]) -> bool {
-    let Some(decoded) = wire::read(input) else {
+    let Some(decoded) = protocol::read(input) else {
         return false;
     };
-    let encoded = wire::write(&decoded).expect("a decoded message can be encoded");
-    let again = wire::read(&encoded).expect("an encoded message can be decoded");
-    assert_eq!(wire::write(&again), Some(encoded));
+    let encoded = protocol::write(&decoded).expect("a decoded message can be encoded");
+    let again = protocol::read(&encoded).expect("an encoded message can be decoded");
+    assert_eq!(protocol::write(&again), Some(encoded));
     match &decoded {
-        Wire::Publish { batch, .. } => return records::read_batch(batch),
+        Wire::Publish { batch, .. } => return fuzz::read_batch(batch),
         Wire::Deliver { message, .. }
         | Wire::Reply { message }
         | Wire::ReplyTo { message, .. }
@@ -108,7 +108,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         },
         Wire::Publish {
             number: 1,
-            batch: records::valid_batch().into(),
+            batch: fuzz::valid_batch().into(),
         },
         Wire::Published {
             number: 1,
@@ -122,5 +122,5 @@ pub fn seeds() -> Vec<Vec<u8>> {
             nodes: vec![2, 3],
         },
     ];
-    messages.iter().filter_map(wire::write).collect()
+    messages.iter().filter_map(protocol::write).collect()
 }

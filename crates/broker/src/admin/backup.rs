@@ -1,0 +1,205 @@
+//! Makes a backup of a running node or cluster: a tar archive with the data directory of each node.
+//!
+//! # Why the copies are consistent with each other
+//!
+//! Every node pauses its journal and captures its files, and none resumes before all have paused.
+//! A paused node acknowledges nothing beyond what it captured, neither to a client nor to a leader.
+//! The archive therefore equals the disks after a power failure of all nodes at the instant when
+//! the last one paused, and the cluster recovers from it in the same way. The pause lasts for two
+//! round trips; the files are copied afterwards, while the nodes serve.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::{NodeId, ReplicaGroup, UniqueId};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::base::clock;
+use crate::broker::Broker;
+use crate::engine::Node;
+use crate::engine::backup_source::{Reply, Step};
+use crate::format::backup_archive::{self, Description};
+
+/// How long a backup that leaves nodes out waits for the others to elect leaders.
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(15);
+const ELECTION_CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// How often the nodes that wait for their turn are told that the backup continues.
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
+
+/// Why there is no backup, or why it ends early.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// A node is down, and the caller wants all nodes.
+    #[error(
+        "node {0} cannot be reached, so the backup would lack its classic queues; start it, or \
+         leave it out with --skip-unreachable"
+    )]
+    Unreachable(u64),
+    /// The reachable nodes may lack confirmed messages.
+    #[error(
+        "the reachable nodes are not an up-to-date majority of every replica group, so the backup could lack \
+         confirmed messages; start more nodes"
+    )]
+    NoMajority,
+    /// A node refused or failed.
+    #[error("the backup failed on {node}: {why}")]
+    Failed {
+        /// The node's name.
+        node: String,
+        /// What happened, and the next step.
+        why: String,
+    },
+}
+
+/// A backup in progress. Dropping it releases the captured files on all nodes.
+pub struct Backup {
+    node: Arc<Node>,
+    id: u64,
+    /// The nodes whose files have not all been read, the current one first.
+    remaining: VecDeque<u64>,
+    head: Option<Bytes>,
+    tail: Option<Bytes>,
+    total_bytes: u64,
+    kept_alive_at: Instant,
+}
+
+impl Broker {
+    /// Captures the data of this node, or of all nodes of its cluster. With `skip_unreachable`,
+    /// nodes that are down are left out as long as every replica group has a majority.
+    ///
+    /// # Errors
+    /// See [`BackupError`].
+    pub async fn begin_backup(&self, skip_unreachable: bool) -> Result<Backup, BackupError> {
+        let node = self.node();
+        let (skipped, reachable): (Vec<NodeId>, Vec<NodeId>) =
+            (node.other_nodes().into_iter()).partition(|other| node.is_gone(*other));
+        match skipped.first() {
+            Some(down) if !skip_unreachable => return Err(BackupError::Unreachable(down.0)),
+            Some(_) if !await_leaders_without(node, &skipped).await => {
+                return Err(BackupError::NoMajority);
+            }
+            _ => {}
+        }
+        let mut nodes = Vec::from_iter(reachable.iter().map(|other| other.0));
+        nodes.push(node.core_node().0);
+        nodes.sort_unstable();
+        let description = Description {
+            format: backup_archive::FORMAT,
+            id: UniqueId::random(),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            created_at_ms: clock::now().0,
+            nodes: nodes.clone(),
+            skipped_nodes: skipped.iter().map(|other| other.0).collect(),
+        };
+        let head = description.to_entry();
+        let mut backup = Backup {
+            node: Arc::clone(node),
+            id: rand::random(),
+            remaining: nodes.into(),
+            total_bytes: (head.len() + backup_archive::END.len()) as u64,
+            head: Some(head.into()),
+            tail: Some(Bytes::from_static(&backup_archive::END)),
+            kept_alive_at: Instant::now(),
+        };
+        backup.on_all(Step::Pause).await?;
+        for reply in backup.on_all(Step::Resume).await? {
+            if let Reply::Size(bytes) = reply {
+                backup.total_bytes = backup.total_bytes.saturating_add(bytes);
+            }
+        }
+        Ok(backup)
+    }
+}
+
+async fn await_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
+    let deadline = Instant::now() + ELECTION_WAIT_MAX;
+    while !has_leaders_without(node, missing) {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(ELECTION_CHECK_EVERY).await;
+    }
+    true
+}
+
+/// Whether every group has a majority and a leader among the other nodes. A majority alone is not
+/// enough: it may include a member that lost its disk and has not caught up.
+fn has_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
+    let Some(replication) = &node.replication else {
+        return true;
+    };
+    let queue_groups = replication.groups().map(|group| group.status());
+    let mut groups = queue_groups.chain(replication.metadata().map(|group| group.status()));
+    groups.all(|group| {
+        let present = group.members.iter().filter(|node| !missing.contains(node));
+        present.count() * 2 > group.members.len()
+            && group
+                .leader
+                .is_some_and(|leader| !missing.contains(&leader))
+    })
+}
+
+impl Backup {
+    /// The length of the whole archive.
+    pub fn total_bytes(&self) -> u64 {
+        self.total_bytes
+    }
+
+    /// Returns the next part of the archive, or `None` after the last one.
+    ///
+    /// # Errors
+    /// A node cannot read its files, or has gone.
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
+        if let Some(head) = self.head.take() {
+            return Ok(Some(head));
+        }
+        if self.kept_alive_at.elapsed() >= KEEP_ALIVE_EVERY {
+            self.kept_alive_at = Instant::now();
+            self.on_all(Step::KeepAlive).await?;
+        }
+        while let Some(current) = self.remaining.front() {
+            match run_step(&self.node, *current, self.id, Step::Read).await? {
+                Reply::Chunk(chunk) => return Ok(Some(chunk)),
+                _ => self.remaining.pop_front(),
+            };
+        }
+        Ok(self.tail.take())
+    }
+
+    async fn on_all(&self, step: Step) -> Result<Vec<Reply>, BackupError> {
+        let steps = self.remaining.iter();
+        let steps = steps.map(|number| run_step(&self.node, *number, self.id, step));
+        join_all(steps).await.into_iter().collect()
+    }
+}
+
+impl Drop for Backup {
+    fn drop(&mut self) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
+        for number in self.remaining.drain(..) {
+            let (node, id) = (Arc::clone(&self.node), self.id);
+            // A node that misses this gives up by itself.
+            runtime.spawn(async move { run_step(&node, number, id, Step::Cancel).await.is_ok() });
+        }
+    }
+}
+
+async fn run_step(node: &Arc<Node>, on: u64, id: u64, step: Step) -> Result<Reply, BackupError> {
+    let reply = match on == node.core_node().0 {
+        true => node.backup.run(node, id, step).await,
+        false => node.backup_step_on(NodeId(on), id, step).await,
+    };
+    reply.map_err(|why| {
+        let node = match on {
+            0 => "this node".to_owned(),
+            number => format!("node {number}"),
+        };
+        BackupError::Failed { node, why }
+    })
+}

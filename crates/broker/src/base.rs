@@ -1,0 +1,10 @@
+//! Limits, errors, the clock and small utilities that every other module may use.
+
+pub(crate) mod clock;
+pub(crate) mod data_dir;
+pub(crate) mod error;
+pub(crate) mod fatal;
+pub(crate) mod generated_name;
+pub(crate) mod limits;
+pub(crate) mod offload;
+pub(crate) mod wait;

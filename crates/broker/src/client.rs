@@ -1,0 +1,12 @@
+//! The state of connections and channels that queues share: the outbox, unacknowledged deliveries,
+//! confirms, blocking and tenant quotas.
+
+pub(crate) mod channel_block;
+pub(crate) mod channel_state;
+pub(crate) mod connection_block;
+pub(crate) mod flow;
+pub(crate) mod outbox;
+pub(crate) mod signals;
+pub(crate) mod spill;
+pub(crate) mod unacked_quota;
+mod used_queues;

@@ -1,0 +1,223 @@
+//! One node's part in a backup: a thread that captures the files and reads them on request.
+//!
+//! Every wait has a limit, so a coordinator that disappears cannot keep the journal paused or the
+//! files pinned.
+
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use storage::{BackupFile, StorageError};
+use tokio::sync::oneshot;
+
+use super::Node;
+use crate::base::data_dir::{IDENTITY, PEERS, RESTORED};
+use crate::format::backup_archive;
+
+/// The longest pause of the journal.
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The longest time between two steps while the files are read.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// The longest wait for the queues to be indexed after a start.
+const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(1);
+const RECOVERY_POLL: Duration = Duration::from_millis(10);
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// What the coordinator asks of a node. Part of the link protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Step {
+    /// Pause the journal and capture the files.
+    Pause,
+    /// Resume the journal; the reply is the size of the node's entries.
+    Resume,
+    /// Reply with the next bytes of the node's entries, or `Done` after the last.
+    Read,
+    KeepAlive,
+    Cancel,
+}
+
+/// The result of a [`Step`]. Part of the link protocol.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Done,
+    Size(u64),
+    Chunk(Bytes),
+}
+
+type ReplyTo = oneshot::Sender<Result<Reply, String>>;
+type Request = (Step, ReplyTo);
+
+/// The backup that this node takes part in, if any, with its id.
+#[derive(Default)]
+pub(crate) struct BackupSource(Mutex<Option<(u64, mpsc::Sender<Request>)>>);
+
+impl BackupSource {
+    /// Runs one step of the backup with this id.
+    pub(crate) async fn run(&self, node: &Arc<Node>, id: u64, step: Step) -> Result<Reply, String> {
+        const ABANDONED: &str = "the node waited too long for the next request and gave up; \
+                                 run the backup again";
+        let (reply_to, reply) = oneshot::channel();
+        if step == Step::Pause {
+            self.begin(node, id, reply_to)?;
+        } else if let Some((_, requests)) = self.0.lock().as_ref().filter(|own| own.0 == id) {
+            // If the thread has ended, the dropped sender reports it below.
+            let _ = requests.send((step, reply_to));
+        } else {
+            return Err(ABANDONED.to_owned());
+        }
+        reply.await.unwrap_or_else(|_| Err(ABANDONED.to_owned()))
+    }
+
+    fn begin(&self, node: &Arc<Node>, id: u64, paused: ReplyTo) -> Result<(), String> {
+        let mut current = self.0.lock();
+        if current.is_some() {
+            return Err("another backup is running; wait until it ends".to_owned());
+        }
+        let (sender, requests) = mpsc::channel();
+        let node = Arc::clone(node);
+        let thread = std::thread::Builder::new().name("backup".to_owned());
+        let spawned = thread.spawn(move || {
+            let last_reply = serve(&node, paused, &requests);
+            // Before the last reply, so that the next backup can begin at once.
+            node.backup.0.lock().take();
+            if let Some((reply_to, reply)) = last_reply {
+                let _ = reply_to.send(reply);
+            }
+        });
+        spawned.map_err(|error| format!("cannot start a thread: {error}"))?;
+        *current = Some((id, sender));
+        Ok(())
+    }
+}
+
+/// Serves one backup, and returns its last reply unsent. A reply that cannot be sent is not an
+/// error: the coordinator has given up, and this thread will too.
+fn serve(
+    node: &Node,
+    paused: ReplyTo,
+    requests: &mpsc::Receiver<Request>,
+) -> Option<(ReplyTo, Result<Reply, String>)> {
+    if !await_recovery(node) {
+        let why = "it is still indexing its queues after a start; try again shortly";
+        return Some((paused, Err(why.to_owned())));
+    }
+    let (mut paused, mut next) = (Some(paused), None);
+    let image = node.storage.capture_backup(|| {
+        if let Some(paused) = paused.take() {
+            let _ = paused.send(Ok(Reply::Done));
+        }
+        next = requests.recv_timeout(PAUSE_MAX).ok();
+    });
+    let resumed = match next {
+        Some((Step::Resume, reply_to)) => reply_to,
+        Some((_, reply_to)) => return Some((reply_to, Ok(Reply::Done))),
+        None => return paused.zip(image.err().map(|error| Err(error.to_string()))),
+    };
+    let mut entries = match image.and_then(|image| Entries::new(node, image)) {
+        Ok(entries) => entries,
+        Err(error) => return Some((resumed, Err(error.to_string()))),
+    };
+    let bytes = entries.total_bytes();
+    tracing::info!(bytes, "captured this node's files for a backup");
+    let _ = resumed.send(Ok(Reply::Size(bytes)));
+    loop {
+        let (step, reply_to) = requests.recv_timeout(IDLE_MAX).ok()?;
+        let reply = match step {
+            Step::KeepAlive => Reply::Done,
+            Step::Read => match entries.next_chunk() {
+                Ok(chunk) if !chunk.is_empty() => Reply::Chunk(chunk.into()),
+                Ok(_) => return Some((reply_to, Ok(Reply::Done))),
+                Err(error) => return Some((reply_to, Err(error.to_string()))),
+            },
+            Step::Pause | Step::Resume | Step::Cancel => return Some((reply_to, Ok(Reply::Done))),
+        };
+        let _ = reply_to.send(Ok(reply));
+    }
+}
+
+/// Until a segment has been indexed, the storage does not know how far it reaches.
+fn await_recovery(node: &Node) -> bool {
+    let deadline = std::time::Instant::now() + RECOVERY_WAIT_MAX;
+    while !node.warming.is_over() && std::time::Instant::now() < deadline {
+        std::thread::sleep(RECOVERY_POLL);
+    }
+    node.warming.is_over()
+}
+
+/// A node's files as tar entries.
+struct Entries {
+    directory: String,
+    files: VecDeque<BackupFile>,
+    /// How much of the first file has been read; `None` before its header.
+    offset: Option<u64>,
+}
+
+impl Entries {
+    fn new(node: &Node, mut image: storage::BackupImage) -> Result<Self, StorageError> {
+        let mut files = VecDeque::new();
+        if node.replication.is_some() {
+            // Part of the archive, so that a member is safe even if it is unpacked by hand.
+            files.push_back(BackupFile::in_memory(RESTORED, Vec::new()));
+            for name in [IDENTITY, PEERS] {
+                let path = node.options.data_dir.join(name);
+                match std::fs::read(&path) {
+                    Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(source) => {
+                        let doing = "read";
+                        return Err(StorageError::Io {
+                            doing,
+                            path,
+                            source,
+                        });
+                    }
+                }
+            }
+        }
+        files.extend(std::iter::from_fn(|| image.take_next()));
+        Ok(Self {
+            directory: backup_archive::directory_of(node.core_node().0),
+            files,
+            offset: None,
+        })
+    }
+
+    fn total_bytes(&self) -> u64 {
+        let files = self.files.iter();
+        files
+            .map(|file| backup_archive::entry_bytes(file.bytes()))
+            .sum()
+    }
+
+    /// Returns the next bytes; none after the last file.
+    fn next_chunk(&mut self) -> Result<Vec<u8>, StorageError> {
+        let mut chunk = Vec::new();
+        while let Some(file) = self.files.front().filter(|_| chunk.len() < CHUNK_BYTES) {
+            let header = backup_archive::header(
+                &format!("{}/{}", self.directory, file.name()),
+                file.bytes(),
+            );
+            let padding =
+                backup_archive::entry_bytes(file.bytes()) - header.len() as u64 - file.bytes();
+            let offset = self.offset.unwrap_or_else(|| {
+                chunk.extend_from_slice(&header);
+                0
+            });
+            let start = chunk.len();
+            let room = CHUNK_BYTES.saturating_sub(start) as u64;
+            let bytes = (file.bytes() - offset).min(room);
+            chunk.resize(start + bytes as usize, 0);
+            file.read(chunk.split_at_mut(start).1, offset)?;
+            self.offset = Some(offset + bytes).filter(|end| *end < file.bytes());
+            if self.offset.is_none() {
+                chunk.resize(chunk.len() + padding as usize, 0);
+                self.files.pop_front();
+            }
+        }
+        Ok(chunk)
+    }
+}

@@ -1,0 +1,313 @@
+//! Publishes dead letters: a message leaves its queue for the dead-letter exchange.
+//!
+//! Runs on the thread of whoever caused the death, with no lock held. A dead letter may kill
+//! another message at once (a full queue, a TTL of zero): those wait their turn in a list of the
+//! thread instead of nesting. The cycle rule ends every loop that no client keeps going.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use amqp::{Properties, Table};
+use broker_core::ExchangeName;
+use broker_core::dead_letter::{self, Death};
+use broker_core::queue::EntryId;
+use broker_core::router::{RouteRequest, Routed, carbon_copy_keys};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::route::{InlineTurn, Route};
+use super::{Node, delayed};
+use crate::base::clock;
+use crate::base::wait::until;
+use crate::format::batch::{EntryMeta, NewMessage};
+use crate::format::routing_key::{self, RoutingKey};
+use crate::log::completion::{DeadLetterReceipt, Origin};
+use crate::log::republish_progress::{Progress, ProgressTable};
+use crate::queue::{DeadLetterJob, Queue};
+use crate::stats::deaths::DeathStrategy;
+use crate::stats::incidents::HeldBecause;
+
+thread_local! {
+    /// Queues whose dead letters this thread is about to publish; `None` when it is not publishing any.
+    static WAITING: RefCell<Option<VecDeque<Arc<Queue>>>> = const { RefCell::new(None) };
+}
+
+/// Dead letters of a queue that are not published yet. One thread at a time is at it, whoever causes further deaths
+/// meanwhile: letters leave in the order in which they died.
+#[derive(Default)]
+pub(crate) struct Departing {
+    waiting: Vec<DeadLetterJob>,
+    is_served: bool,
+    /// Why others are held, and since when (milliseconds since the epoch).
+    pub(crate) held: Option<(HeldBecause, u64)>,
+    /// Which targets have the messages that others refused.
+    pub(crate) progress: ProgressTable,
+}
+
+impl Departing {
+    pub(crate) fn push(&mut self, job: DeadLetterJob) {
+        self.waiting.push(job);
+    }
+
+    /// What is to be published next, by whoever is at it already, or begins.
+    fn next(&mut self, is_at_it: bool) -> Option<Vec<DeadLetterJob>> {
+        if self.is_served && !is_at_it {
+            return None;
+        }
+        self.is_served = !self.waiting.is_empty();
+        self.is_served.then(|| mem::take(&mut self.waiting))
+    }
+}
+
+/// How long an answer waits for dead letters on their way.
+const LETTERS_WITHIN: Duration = Duration::from_millis(100);
+
+/// Dead letters on their way to their queues. Whoever has rejected a message and asks the next question finds it
+/// where it went.
+#[derive(Default)]
+pub(crate) struct LettersUnderWay {
+    departed: AtomicU64,
+    landed: AtomicU64,
+    news: Notify,
+}
+
+impl LettersUnderWay {
+    pub(crate) fn departed(&self) {
+        self.departed.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(crate) fn landed(&self) {
+        self.landed.fetch_add(1, Ordering::AcqRel);
+        self.news.notify_waiters();
+    }
+
+    /// Returns when about all that have departed by now have landed, and soon in any case: a queue may be without
+    /// its majority.
+    pub(crate) async fn all_landed(&self) {
+        let departed = self.departed.load(Ordering::Acquire);
+        let have_landed = || self.landed.load(Ordering::Acquire) >= departed;
+        if have_landed() {
+            return;
+        }
+        // Late ones are no fault of whoever asks.
+        let _ = timeout(LETTERS_WITHIN, until(&self.news, have_landed)).await;
+    }
+}
+
+/// Sends the dead letters of a queue on their way.
+pub(crate) fn dead_letter(node: &Node, queue: &Arc<Queue>) {
+    let outermost = WAITING.with_borrow_mut(|waiting| {
+        let outermost = waiting.is_none();
+        waiting.get_or_insert_default().push_back(queue.clone());
+        outermost
+    });
+    if !outermost {
+        return;
+    }
+    while let Some(queue) =
+        WAITING.with_borrow_mut(|waiting| waiting.as_mut().and_then(VecDeque::pop_front))
+    {
+        publish_all(node, &queue);
+    }
+    WAITING.set(None);
+}
+
+fn publish_all(node: &Node, queue: &Arc<Queue>) {
+    let next = |is_at_it| {
+        queue.with_state(|state| {
+            let letters = state.letters.as_deref_mut();
+            letters.and_then(|letters| letters.next(is_at_it))
+        })
+    };
+    let mut jobs = next(false);
+    while let Some(batch) = jobs {
+        for job in &batch {
+            publish(node, queue, job);
+            node.letters.landed();
+        }
+        jobs = next(true);
+    }
+}
+
+fn publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) {
+    let sent = match &queue.holds_for {
+        Some(exchange) => delayed::release(node, queue, exchange, job),
+        None => try_publish(node, queue, job),
+    };
+    match (sent, job.kept) {
+        (Err(why), true) => queue.dead_lettered(node, job.entry, Err(why)),
+        // What is kept was counted when it died.
+        (_, true) => {}
+        // rabbitmq: without its dead-letter exchange a queue has none
+        (Err(HeldBecause::ExchangeMissing), false) => {
+            queue.letter_left(node, job.reason, DeathStrategy::Disabled);
+        }
+        (_, false) => queue.letter_left(node, job.reason, DeathStrategy::AtMostOnce),
+    }
+}
+
+/// Sends a message that its source keeps to these parts of its route. The source is told what became of it.
+pub(crate) fn send_kept(
+    node: &Node,
+    source: &Arc<Queue>,
+    entry: EntryId,
+    progress: Progress,
+    parts: &[Arc<Route>],
+    meta: &EntryMeta,
+    message: &NewMessage<'_>,
+) {
+    if parts.is_empty() {
+        // Whatever refused it is no target any more.
+        return source.dead_lettered(node, entry, Ok(()));
+    }
+    let verdicts: u32 = parts.iter().map(|part| part.verdicts()).sum();
+    let receipt = Arc::new(DeadLetterReceipt::new(source.id, entry, progress, verdicts));
+    let mut turn = InlineTurn::default();
+    for part in parts {
+        part.send(node, meta, message, &mut turn, || Origin::DeadLetter {
+            receipt: receipt.clone(),
+            targets: part.targets().into(),
+        });
+        if turn.is_full() {
+            turn.end(node);
+        }
+    }
+    turn.end(node);
+}
+
+/// Fails when no target takes the message.
+fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(), HeldBecause> {
+    let record = node.metadata.read().queue_by_id(queue.id).cloned();
+    let record = record.ok_or(HeldBecause::NoRoute)?;
+    let exchange = record.settings.dead_letter_exchange.as_ref();
+    let exchange = exchange.ok_or(HeldBecause::ExchangeMissing)?;
+    let loaded = job.loaded.as_ref().ok_or(HeldBecause::Unreadable)?;
+    let blob = loaded.blob().ok_or(HeldBecause::Unreadable)?;
+    let own_key = blob.routing_key.bytes();
+    let death = Death {
+        queue: queue.name.as_str(),
+        reason: job.reason,
+        at: clock::now(),
+        exchange: blob.exchange,
+        routing_key: &own_key,
+        copies_count: !blob.keys_replaced,
+        past: job.past.as_deref(),
+    };
+    let original = Properties::trusted(blob.properties);
+    let properties = dead_letter::bury(original, blob.dead_lettered, &death)
+        .map_err(|_| HeldBecause::Unreadable)?;
+    let headers = Properties::trusted(&properties)
+        .headers()
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    // rabbitmq docs: dead letter exchanges, routing
+    let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
+    let escaped_key = new_key.and_then(|key| node.escaped_own_key(key));
+    let letter = Letter {
+        routing_key: new_key.unwrap_or(&own_key),
+        keys_replaced: blob.keys_replaced || new_key.is_some(),
+        headers: &headers,
+        seed: job.progress.seed,
+    };
+    let route = Arc::new(letter.route(node, queue, exchange)?);
+    if route.is_empty() && !route.has_replies() {
+        return Err(HeldBecause::NoRoute);
+    }
+    let message = NewMessage {
+        exchange: exchange.as_str(),
+        routing_key: new_key.map_or(blob.routing_key, |key| {
+            RoutingKey::with_escaped(key, escaped_key.as_deref())
+        }),
+        properties: &properties,
+        body: blob.body,
+        dead_lettered: true,
+        has_bcc: headers.contains_key("BCC"),
+        keys_replaced: letter.keys_replaced,
+    };
+    let scan = Properties::trusted(&properties).scan();
+    let meta = EntryMeta {
+        persistent: scan.delivery_mode == Some(2),
+        priority: scan.priority,
+        published_at: death.at,
+        expires_at: None,
+        // rabbitmq: the counts survive dead-lettering.
+        delivery_count: job.delivery_count,
+        acquired_count: job.acquired_count,
+    };
+    if job.kept {
+        let mut progress = job.progress.clone();
+        route.send_replies_once(node, &message, &mut progress);
+        let parts = route.parts(node, &progress);
+        for part in &parts {
+            part.admit_internal(node, &message);
+        }
+        send_kept(node, queue, job.entry, progress, &parts, &meta, &message);
+    } else {
+        route.send_replies(node, &message);
+        route.admit_internal(node, &message);
+        let mut turn = InlineTurn::default();
+        route.send(node, &meta, &message, &mut turn, || {
+            node.letters.departed();
+            Origin::Letter
+        });
+        turn.end(node);
+    }
+    node.counters.dead_lettered();
+    Ok(())
+}
+
+/// A dead letter and what decides its way.
+struct Letter<'a> {
+    routing_key: &'a [u8],
+    keys_replaced: bool,
+    headers: &'a Table,
+    seed: u64,
+}
+
+impl Letter<'_> {
+    /// The queues that take the letter, without those that it would go round to.
+    fn route(
+        &self,
+        node: &Node,
+        from: &Queue,
+        exchange: &ExchangeName,
+    ) -> Result<Route, HeldBecause> {
+        // A dead-letter key replaces all keys, for good; until then, the copies are routed again.
+        let extra_keys = match self.keys_replaced {
+            false => carbon_copy_keys(self.headers).unwrap_or_default(),
+            true => Default::default(),
+        };
+        let request = RouteRequest {
+            extra_keys: &extra_keys,
+            seed: self.seed,
+            from_publisher: false,
+            ..RouteRequest::publish(exchange.as_str(), self.routing_key, self.headers)
+        };
+        let mut routed = Routed::default();
+        node.metadata
+            .read()
+            .vhost(&from.vhost)
+            .and_then(|vhost| vhost.route(&request, &mut routed))
+            .map_err(|_| HeldBecause::ExchangeMissing)?;
+        routed.queues.retain(|id| {
+            let to = node.queue(*id);
+            to.is_some_and(|to| !self.goes_round(from, &to))
+        });
+        Ok(Route::routed(node, &from.vhost, &routed))
+    }
+
+    fn goes_round(&self, from: &Queue, to: &Queue) -> bool {
+        let cycle = dead_letter::is_cycle(self.headers, to.name.as_str());
+        if cycle {
+            tracing::warn!(vhost = %from.vhost, from = %from.name, to = %to.name,
+                "dropped a dead-lettered message: dead-letter cycle detected; check the \
+                 dead-letter exchanges of these queues");
+        }
+        cycle
+    }
+}

@@ -1,0 +1,149 @@
+//! What recent-history exchanges remember, and replay to a queue or exchange that is bound to them later.
+//!
+//! Kept in memory only: a history is a courtesy to late comers, not a store.
+// rabbitmq: x-recent-history
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use amqp::Properties;
+use broker_core::exchange::{RECENT_HISTORY_LENGTH_DEFAULT, recent_history_length};
+use broker_core::metadata::{Binding, Destination};
+use broker_core::router::{LazyMessage, MessageView as _, RouteRequest, Routed, carbon_copy_keys};
+use broker_core::{ExchangeName, VhostName};
+use dashmap::DashMap;
+
+use super::Node;
+use super::route::{InlineTurn, Route};
+use crate::base::clock;
+use crate::format::batch::{self, Blob, EntryMeta, NewMessage};
+use crate::log::completion::Origin;
+
+/// Bytes that one exchange remembers at most, whatever its length allows.
+const HISTORY_BYTES_MAX: usize = 16 << 20;
+
+/// Histories by exchange. Each is bounded by its length (`RECENT_HISTORY_LENGTH_MAX`) and bytes.
+#[derive(Default)]
+pub(crate) struct Histories {
+    by_exchange: DashMap<(VhostName, ExchangeName), History>,
+}
+
+#[derive(Default)]
+struct History {
+    messages: VecDeque<Arc<[u8]>>,
+    bytes: usize,
+}
+
+impl Histories {
+    /// The exchange has seen a message.
+    pub(crate) fn remember(
+        &self,
+        node: &Node,
+        vhost: &VhostName,
+        exchange: &ExchangeName,
+        message: &NewMessage<'_>,
+    ) {
+        let length = {
+            let metadata = node.metadata.read();
+            let found = metadata
+                .vhost(vhost)
+                .ok()
+                .and_then(|vhost| vhost.exchange(exchange.as_str()));
+            found.map_or(0, |exchange| {
+                recent_history_length(&exchange.record().arguments)
+                    .unwrap_or(RECENT_HISTORY_LENGTH_DEFAULT)
+            }) as usize
+        };
+        // The exchange was deleted meanwhile.
+        if length == 0 {
+            return;
+        }
+        let mut blob = Vec::with_capacity(message.blob_len());
+        batch::put_blob(&mut blob, message);
+        let key = (vhost.clone(), exchange.clone());
+        let mut history = self.by_exchange.entry(key).or_default();
+        history.bytes += blob.len();
+        history.messages.push_back(blob.into());
+        while history.messages.len() > length || history.bytes > HISTORY_BYTES_MAX {
+            let Some(oldest) = history.messages.pop_front() else {
+                break;
+            };
+            history.bytes -= oldest.len();
+        }
+    }
+
+    /// The exchange is gone.
+    pub(crate) fn forget(&self, vhost: &VhostName, exchange: &ExchangeName) {
+        self.by_exchange.remove(&(vhost.clone(), exchange.clone()));
+    }
+
+    /// The node has missed changes of the metadata: any exchange may be a new one under an old name.
+    pub(crate) fn forget_all(&self) {
+        self.by_exchange.clear();
+    }
+
+    /// A queue or an exchange was bound: it gets what went before.
+    pub(crate) fn tell(&self, node: &Node, vhost: &VhostName, binding: &Binding) {
+        let key = (vhost.clone(), binding.source.clone());
+        let Some(history) = self.by_exchange.get(&key) else {
+            return;
+        };
+        let messages: Vec<Arc<[u8]>> = history.messages.iter().cloned().collect();
+        drop(history);
+        let mut turn = InlineTurn::default();
+        for blob in messages.iter().filter_map(|bytes| Blob::parse(bytes)) {
+            let scan = Properties::trusted(blob.properties).scan();
+            let meta = EntryMeta {
+                persistent: scan.delivery_mode == Some(2),
+                priority: scan.priority,
+                published_at: clock::now(),
+                ..EntryMeta::default()
+            };
+            let message = blob.again();
+            let Some(routed) = replay_targets(node, vhost, binding, &blob) else {
+                break;
+            };
+            for exchange in &routed.histories {
+                self.remember(node, vhost, exchange, &message);
+            }
+            let route = Arc::new(Route::routed(node, vhost, &routed));
+            route.send_replies(node, &message);
+            route.send(node, &meta, &message, &mut turn, || Origin::Nobody);
+            if turn.is_full() {
+                turn.end(node);
+            }
+        }
+        turn.end(node);
+    }
+}
+
+/// Where a remembered message goes through a new binding. `None` when the destination is gone.
+fn replay_targets(
+    node: &Node,
+    vhost: &VhostName,
+    binding: &Binding,
+    blob: &Blob<'_>,
+) -> Option<Routed> {
+    let metadata = node.metadata.read();
+    let vhost = metadata.vhost(vhost).ok()?;
+    let mut routed = Routed::default();
+    match &binding.destination {
+        Destination::Queue(queue) => routed.queues.push(vhost.queue(queue.as_str())?.id),
+        Destination::Exchange(exchange) => {
+            let message = LazyMessage::new(Properties::trusted(blob.properties));
+            let headers = message.headers().filter(|_| !blob.keys_replaced);
+            let extra_keys = headers.and_then(|headers| carbon_copy_keys(headers).ok());
+            let key = blob.routing_key.bytes();
+            let request = RouteRequest {
+                extra_keys: extra_keys.as_deref().unwrap_or_default(),
+                seed: rand::random(),
+                from_publisher: false,
+                ..RouteRequest::publish(exchange.as_str(), &key, &message)
+            };
+            vhost
+                .route_onward(binding.source.as_str(), &request, &mut routed)
+                .ok()?;
+        }
+    }
+    Some(routed)
+}

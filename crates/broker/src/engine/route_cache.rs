@@ -1,0 +1,159 @@
+//! The routes that a channel has found lately. Emptied whenever the metadata changes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use amqp::Properties;
+use broker_core::router::{
+    LazyMessage, MessageView as _, RouteRequest, Routed, carbon_copy_keys, has_carbon_copies,
+};
+use broker_core::{ExchangeName, Refusal, VhostName};
+use smallvec::SmallVec;
+
+use super::Node;
+use super::route::Route;
+use crate::base::limits::ROUTES_CACHED_MAX;
+use crate::stats::exchange::ExchangeTraffic;
+
+type RoutesByKey = HashMap<Box<[u8]>, Arc<Route>>;
+
+/// Exchange and key are chosen by clients: std's hasher withstands floods.
+#[derive(Default)]
+pub(crate) struct RouteCache {
+    version: u64,
+    by_exchange: HashMap<Box<str>, RoutesByKey>,
+    count: usize,
+    /// The last one that was found in the table or put there.
+    last: Option<Arc<Route>>,
+    last_counters: Option<(Box<str>, Arc<ExchangeTraffic>)>,
+    routed: Routed,
+}
+
+impl RouteCache {
+    /// Where a message goes.
+    ///
+    /// # Errors
+    /// The exchange is missing or internal, or a carbon-copy header is no array.
+    pub(crate) fn route(
+        &mut self,
+        node: &Node,
+        vhost: &VhostName,
+        exchange: &str,
+        routing_key: &[u8],
+        properties: Properties<'_>,
+    ) -> Result<Arc<Route>, Refusal> {
+        self.forget_if_outdated(node);
+        let message = LazyMessage::new(properties);
+        let headers = has_carbon_copies(properties).then(|| message.headers());
+        let extra_keys = match headers.flatten() {
+            Some(headers) => carbon_copy_keys(headers),
+            None => Ok(SmallVec::new()),
+        };
+        let extra_keys = match extra_keys {
+            Ok(keys) => keys,
+            Err(fault) => {
+                // A fault of the exchange is told first.
+                let request = RouteRequest::publish(exchange, routing_key, &message);
+                self.find(node, vhost, &request)?;
+                return Err(fault);
+            }
+        };
+        if extra_keys.is_empty()
+            && let Some(route) = self.cached(exchange, routing_key)
+        {
+            self.routed.histories.clear();
+            return Ok(route);
+        }
+        let request = RouteRequest {
+            extra_keys: &extra_keys,
+            seed: rand::random(),
+            ..RouteRequest::publish(exchange, routing_key, &message)
+        };
+        let route = self.find(node, vhost, &request)?;
+        // A queue is in the metadata a moment before it lives, and no new version tells of that.
+        let is_whole = route.copies() == self.routed.queues.len() as u64;
+        if self.routed.cacheable && is_whole && extra_keys.is_empty() {
+            self.remember(exchange, routing_key, &route);
+        }
+        Ok(route)
+    }
+
+    /// Whether the route that was asked for last is that of all messages with its exchange and key.
+    pub(crate) fn is_remembered(&self, route: &Arc<Route>) -> bool {
+        self.last
+            .as_ref()
+            .is_some_and(|last| Arc::ptr_eq(last, route))
+    }
+
+    /// Exchanges that want to remember the message that was routed last. Allocates nothing when
+    /// there are none.
+    pub(crate) fn take_histories(&mut self) -> Vec<ExchangeName> {
+        self.routed.histories.drain(..).collect()
+    }
+
+    fn find(
+        &mut self,
+        node: &Node,
+        vhost: &VhostName,
+        request: &RouteRequest<'_>,
+    ) -> Result<Arc<Route>, Refusal> {
+        let metadata = node.metadata.read();
+        metadata.vhost(vhost)?.route(request, &mut self.routed)?;
+        drop(metadata);
+        let exchange = self.counters(node, vhost, request.exchange);
+        let route = Route::routed(node, vhost, &self.routed);
+        Ok(Arc::new(route.through_exchange(exchange)))
+    }
+
+    /// The counters of an exchange; those of the last one are at hand.
+    fn counters(&mut self, node: &Node, vhost: &VhostName, exchange: &str) -> Arc<ExchangeTraffic> {
+        if let Some((last, counters)) = &self.last_counters
+            && is_same_name(&**last, exchange)
+        {
+            return counters.clone();
+        }
+        let counters = node.traffic.exchanges.of(vhost, exchange);
+        self.last_counters = Some((exchange.into(), counters.clone()));
+        counters
+    }
+
+    fn forget_if_outdated(&mut self, node: &Node) {
+        let version = node.metadata.version();
+        if self.version != version {
+            self.clear();
+            self.version = version;
+        }
+    }
+
+    fn clear(&mut self) {
+        self.by_exchange.clear();
+        self.count = 0;
+        self.last = None;
+        self.last_counters = None;
+    }
+
+    fn cached(&mut self, exchange: &str, routing_key: &[u8]) -> Option<Arc<Route>> {
+        let route = self.by_exchange.get(exchange)?.get(routing_key)?.clone();
+        self.last = Some(route.clone());
+        Some(route)
+    }
+
+    fn remember(&mut self, exchange: &str, routing_key: &[u8], route: &Arc<Route>) {
+        if self.count >= ROUTES_CACHED_MAX {
+            self.clear();
+        }
+        self.count += 1;
+        let keys = self.by_exchange.entry(exchange.into()).or_default();
+        keys.insert(routing_key.into(), route.clone());
+        self.last = Some(route.clone());
+    }
+}
+
+/// Whether two names are the same, where one of them is often the default exchange's. An empty name of
+/// ours has no memory: the C library's comparison of no bytes reads there with a masked instruction on
+/// processors that have one, and being kept from faulting costs those hundreds of cycles.
+#[inline]
+pub(crate) fn is_same_name(one: impl AsRef<[u8]>, other: impl AsRef<[u8]>) -> bool {
+    let (one, other) = (one.as_ref(), other.as_ref());
+    one.len() == other.len() && (one.is_empty() || one == other)
+}

@@ -1,0 +1,14 @@
+//! The encodings of batches, checkpoints and backups, the arithmetic of ids, and the indexes that
+//! locate stored messages.
+
+pub(crate) mod age_index;
+pub(crate) mod backup_archive;
+pub(crate) mod batch;
+pub(crate) mod checkpoint;
+pub(crate) mod delivery_state;
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
+pub(crate) mod journal_index;
+pub(crate) mod message_ref;
+pub(crate) mod placements;
+pub(crate) mod routing_key;

@@ -1,0 +1,62 @@
+//! The format of a backup: a tar archive of `backup.json`, followed by one directory for each node.
+
+use cluster::UniqueId;
+use serde::{Deserialize, Serialize};
+
+/// The format that this release writes, and the newest that it reads.
+pub(crate) const FORMAT: u32 = 1;
+pub(crate) const DESCRIPTION_NAME: &str = "backup.json";
+const BLOCK_BYTES: u64 = 512;
+/// The end of a tar archive.
+pub(crate) const END: [u8; 2 * BLOCK_BYTES as usize] = [0; 2 * BLOCK_BYTES as usize];
+
+/// The contents of `backup.json`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) format: u32,
+    pub(crate) id: UniqueId,
+    pub(crate) release: String,
+    pub(crate) created_at_ms: u64,
+    /// The numbers of the nodes in the archive; a standalone node is 0.
+    pub(crate) nodes: Vec<u64>,
+    /// The nodes of the cluster that were down.
+    pub(crate) skipped_nodes: Vec<u64>,
+}
+
+impl Description {
+    /// Returns the first entry of the archive.
+    pub(crate) fn to_entry(&self) -> Vec<u8> {
+        let json = serde_json::to_vec_pretty(self).expect("numbers and strings can be encoded");
+        let mut entry = header(DESCRIPTION_NAME, json.len() as u64);
+        entry.extend_from_slice(&json);
+        entry.resize(entry_bytes(json.len() as u64) as usize, 0);
+        entry
+    }
+}
+
+/// The directory of a node within the archive.
+pub(crate) fn directory_of(node: u64) -> String {
+    match node {
+        0 => "standalone".to_owned(),
+        number => format!("node-{number}"),
+    }
+}
+
+/// The length of a file in the archive, with its header and padding.
+pub(crate) fn entry_bytes(file_bytes: u64) -> u64 {
+    BLOCK_BYTES + file_bytes.next_multiple_of(BLOCK_BYTES)
+}
+
+/// Returns the header of a regular file.
+pub(crate) fn header(path: &str, file_bytes: u64) -> Vec<u8> {
+    let mut header = tar::Header::new_ustar();
+    let named = header.set_path(path);
+    named.expect("the paths of data files are relative and short");
+    header.set_size(file_bytes);
+    header.set_mode(0o640);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(crate::base::clock::now().0 / 1_000);
+    header.set_cksum();
+    header.as_bytes().to_vec()
+}

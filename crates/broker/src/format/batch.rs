@@ -1,0 +1,764 @@
+//! The batch format: what one journal record (one entry of a replica group) says.
+//!
+//! A batch is a run of commands; each names the queues it is about by id. A published message is
+//! stored once for all queues of the batch, as a *blob* that deliveries are encoded from directly.
+//! Nothing here knows where a batch is stored.
+//!
+//! ```text
+//! batch    = version u8 · command*
+//! publish  = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
+//! meta     = flags u8 · priority u8 · published_at u64 · expires_at u64 · delivery_count u32 · acquired_count u32
+//! forget   = 2 · queue id u64 · count u32 · entry id u64 * count
+//! handed   = 4 · queue id u64 · log index u64
+//! returned = 3 · queue id u64 · entry id u64 · delivery_count u32 · acquired_count u32
+//! stands   = 5 · queue id u64 · entry id u64 · counted (see `standing`)
+//! blob     = flags u8 · exchange (u8 length) · routing key (u8 length) · properties (u32 length) · body
+//! ```
+
+use std::ops::Range;
+
+use amqp::Properties;
+use broker_core::{Timestamp, dead_letter};
+use bytes::{Buf, BufMut, Bytes};
+
+use super::delivery_state::{COUNTED_BYTES, Counted, Standing};
+use super::routing_key::RoutingKey;
+use crate::client::outbox::MessageView;
+use crate::engine::route_cache::is_same_name;
+
+/// Version octet every batch begins with.
+pub(crate) const BATCH_VERSION: u8 = 1;
+
+const PUBLISH: u8 = 1;
+const FORGET: u8 = 2;
+const RETURNED: u8 = 3;
+const HANDED_OUT: u8 = 4;
+const STANDS: u8 = 5;
+
+/// The meta of a publish and the number of its targets.
+const PUBLISH_HEAD_BYTES: usize = 28;
+
+const PERSISTENT: u8 = 1;
+const HAS_PRIORITY: u8 = 2;
+
+/// The message went through a dead-letter exchange: its death history was written by a broker.
+const BLOB_DEAD_LETTERED: u8 = 1;
+/// The headers hold blind copies: routing keys that no consumer may see.
+const BLOB_HAS_BCC: u8 = 2;
+/// A dead-letter key has taken the place of all its keys: the copies in its headers are history.
+const BLOB_KEYS_REPLACED: u8 = 4;
+/// The routing key is stored as its bytes. Without this flag, which release 0.1.0 neither writes nor
+/// looks at, it is escaped (see `routing_key`).
+const BLOB_RAW_KEY: u8 = 8;
+
+/// What a queue must know of a message without reading it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct EntryMeta {
+    pub(crate) persistent: bool,
+    pub(crate) priority: Option<u8>,
+    /// When the broker took it. The queue's message TTL counts from here after a restart.
+    pub(crate) published_at: Timestamp,
+    /// From the message's own expiration; the queue's message TTL is applied by the queue.
+    pub(crate) expires_at: Option<Timestamp>,
+    pub(crate) delivery_count: u32,
+    pub(crate) acquired_count: u32,
+}
+
+/// A message about to be stored.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NewMessage<'a> {
+    pub(crate) exchange: &'a str,
+    pub(crate) routing_key: RoutingKey<'a>,
+    pub(crate) properties: &'a [u8],
+    pub(crate) body: &'a [u8],
+    pub(crate) dead_lettered: bool,
+    /// Whether there is a BCC header.
+    pub(crate) has_bcc: bool,
+    /// Whether its routing key is its only one, whatever copies the headers name.
+    pub(crate) keys_replaced: bool,
+}
+
+impl NewMessage<'_> {
+    /// Nothing, for nobody.
+    pub(crate) const EMPTY: NewMessage<'static> = NewMessage {
+        exchange: "",
+        routing_key: RoutingKey::new(b""),
+        properties: &[0, 0],
+        body: &[],
+        dead_lettered: false,
+        has_bcc: false,
+        keys_replaced: false,
+    };
+
+    /// What queues may count of it.
+    pub(crate) fn lengths(&self) -> Lengths {
+        Lengths::of(self.properties, self.body.len(), self.dead_lettered)
+    }
+
+    /// Length of the blob this message becomes.
+    pub(crate) fn blob_len(&self) -> usize {
+        1 + 1
+            + self.exchange.len()
+            + 1
+            + self.routing_key.stored.len()
+            + 4
+            + self.properties.len()
+            + self.body.len()
+    }
+}
+
+/// Appends the blob: the one copy of the message's bytes.
+#[inline(always)]
+pub(crate) fn put_blob(out: &mut Vec<u8>, message: &NewMessage<'_>) {
+    let mut flags = 0;
+    if message.dead_lettered {
+        flags |= BLOB_DEAD_LETTERED;
+    }
+    if message.has_bcc {
+        flags |= BLOB_HAS_BCC;
+    }
+    if message.keys_replaced {
+        flags |= BLOB_KEYS_REPLACED;
+    }
+    if !message.routing_key.is_escaped {
+        flags |= BLOB_RAW_KEY;
+    }
+    out.push(flags);
+    put_short(out, message.exchange.as_bytes());
+    put_short(out, message.routing_key.stored);
+    put_properties(out, message.properties);
+    out.extend_from_slice(message.body);
+}
+
+#[inline(always)]
+fn put_properties(out: &mut Vec<u8>, properties: &[u8]) {
+    out.extend_from_slice(&(properties.len() as u32).to_le_bytes());
+    out.extend_from_slice(properties);
+}
+
+/// Names are at most 255 bytes by the wire format; a longer one is cut rather than corrupting the record.
+fn put_short(out: &mut Vec<u8>, name: &[u8]) {
+    let bytes = &name[..name.len().min(255)];
+    out.push(bytes.len() as u8);
+    if !bytes.is_empty() {
+        out.extend_from_slice(bytes);
+    }
+}
+
+/// Appends a publish command.
+#[inline(always)]
+pub(crate) fn put_publish(
+    out: &mut Vec<u8>,
+    meta: &EntryMeta,
+    targets: impl ExactSizeIterator<Item = u64>,
+    message: &NewMessage<'_>,
+) -> PutPublish {
+    out.reserve(1 + PUBLISH_HEAD_BYTES + 8 * targets.len() + 4 + message.blob_len());
+    let at = out.len();
+    let mut flags = 0;
+    if meta.persistent {
+        flags |= PERSISTENT;
+    }
+    if meta.priority.is_some() {
+        flags |= HAS_PRIORITY;
+    }
+    // Put together first: each piece that is appended asks for room.
+    let mut head = [PUBLISH; 1 + PUBLISH_HEAD_BYTES];
+    let mut rest = &mut head[1..];
+    rest.put_u8(flags);
+    rest.put_u8(meta.priority.unwrap_or(0));
+    rest.put_u64_le(meta.published_at.0);
+    rest.put_u64_le(meta.expires_at.map_or(0, |at| at.0));
+    rest.put_u32_le(meta.delivery_count);
+    rest.put_u32_le(meta.acquired_count);
+    rest.put_u16_le(targets.len() as u16);
+    out.extend_from_slice(&head);
+    for queue in targets {
+        out.extend_from_slice(&queue.to_le_bytes());
+    }
+    let blob_len_at = out.len() - at;
+    out.extend_from_slice(&(message.blob_len() as u32).to_le_bytes());
+    put_blob(out, message);
+    let body_at = out.len() - message.body.len();
+    PutPublish {
+        head: at..body_at,
+        blob_len_at,
+        properties_bytes: message.properties.len(),
+    }
+}
+
+/// A publish command in its batch, for those that differ from it in properties and body only.
+pub(crate) struct PutPublish {
+    /// All but the body.
+    head: Range<usize>,
+    /// From the beginning of the command.
+    blob_len_at: usize,
+    properties_bytes: usize,
+}
+
+impl PutPublish {
+    /// Appends such a one to the same batch, with these properties if they are others. Answers the length of its blob.
+    #[inline(always)]
+    pub(crate) fn again(&self, out: &mut Vec<u8>, properties: Option<&[u8]>, body: &[u8]) -> usize {
+        let blob_at = out.len() + self.blob_len_at + 4;
+        match properties {
+            None => out.extend_from_within(self.head.clone()),
+            Some(properties) => {
+                out.extend_from_within(self.head.start..self.head.end - self.properties_bytes - 4);
+                put_properties(out, properties);
+            }
+        }
+        out.extend_from_slice(body);
+        let blob_len = out.len() - blob_at;
+        out[blob_at - 4..blob_at].copy_from_slice(&(blob_len as u32).to_le_bytes());
+        blob_len
+    }
+}
+
+/// Appends a forget command: these entries of the queue are gone for good.
+pub(crate) fn put_forget(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
+    out.push(FORGET);
+    out.extend_from_slice(&queue.to_le_bytes());
+    out.extend_from_slice(&(entries.len() as u32).to_le_bytes());
+    out.extend(entries.iter().flat_map(|entry| entry.to_le_bytes()));
+}
+
+/// Appends a returned command: the entry is with its queue again, counted and standing so.
+pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &Counted) {
+    let is_in_line = counted.standing == Standing::InLine;
+    out.push(if is_in_line { RETURNED } else { STANDS });
+    out.extend_from_slice(&queue.to_le_bytes());
+    out.extend_from_slice(&entry.to_le_bytes());
+    if is_in_line {
+        out.extend_from_slice(&counted.delivery_count.to_le_bytes());
+        out.extend_from_slice(&counted.acquired_count.to_le_bytes());
+    } else {
+        counted.put(out);
+    }
+}
+
+/// Appends a handed-out mark: messages of the queue up to this log index may have been delivered.
+/// 0 takes earlier marks back.
+pub(crate) fn put_handed_out(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
+    out.push(HANDED_OUT);
+    out.extend_from_slice(&queue.to_le_bytes());
+    out.extend_from_slice(&up_to_index.to_le_bytes());
+}
+
+/// One command of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Command<'a> {
+    Publish {
+        meta: EntryMeta,
+        targets: Ids<'a>,
+        blob_at: u32,
+        blob_len: u32,
+    },
+    Forget {
+        queue: u64,
+        entries: Ids<'a>,
+    },
+    Returned {
+        queue: u64,
+        entry: u64,
+        counted: Counted,
+    },
+    HandedOut {
+        queue: u64,
+        up_to_index: u64,
+    },
+}
+
+/// Little-endian u64 ids in place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ids<'a>(&'a [u8]);
+
+impl Ids<'_> {
+    pub(crate) const NONE: Self = Self(&[]);
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = u64> + '_ {
+        self.0.chunks_exact(8).map(|chunk| {
+            u64::from_le_bytes(chunk.try_into().expect("chunks_exact yields eight octets"))
+        })
+    }
+}
+
+/// The batch is not one that this version of the broker wrote.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+pub(crate) enum BatchFault {
+    #[error("unknown batch version {0}")]
+    Version(u8),
+    #[error("batch is truncated at byte {0}")]
+    Truncated(usize),
+    #[error("unknown message state at byte {0}")]
+    Standing(usize),
+    #[error("unknown command {command} at byte {at}")]
+    UnknownCommand { command: u8, at: usize },
+}
+
+/// Reads the commands of a batch in order.
+pub(crate) struct Commands<'a> {
+    batch: &'a [u8],
+    at: usize,
+    /// The last publish up to the length of its blob.
+    publish_head: &'a [u8],
+}
+
+impl<'a> Commands<'a> {
+    pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchFault> {
+        match batch.first() {
+            Some(&BATCH_VERSION) => Ok(Self {
+                batch,
+                at: 1,
+                publish_head: &[],
+            }),
+            Some(&version) => Err(BatchFault::Version(version)),
+            None => Err(BatchFault::Truncated(0)),
+        }
+    }
+
+    /// Place and length of the blob of the next command, if that is a publish with the meta and the targets of the last.
+    #[inline(always)]
+    pub(crate) fn next_alike(&mut self) -> Option<(u32, u32)> {
+        let head = Some(self.publish_head).filter(|head| !head.is_empty())?;
+        let rest = self.batch.get(self.at..)?.strip_prefix(head)?;
+        let (len, rest) = rest.split_first_chunk()?;
+        let (at, len) = (self.batch.len() - rest.len(), u32::from_le_bytes(*len));
+        self.at = at + rest.get(..len as usize)?.len();
+        Some((at as u32, len))
+    }
+
+    fn take(&mut self, len: usize) -> Result<&'a [u8], BatchFault> {
+        let rest = self.batch.get(self.at..).unwrap_or_default();
+        let slice = rest.get(..len).ok_or(BatchFault::Truncated(self.at))?;
+        self.at += len;
+        Ok(slice)
+    }
+
+    fn u8(&mut self) -> Result<u8, BatchFault> {
+        Ok(self.take(1)?[0])
+    }
+
+    fn u32(&mut self) -> Result<u32, BatchFault> {
+        Ok(u32::from_le_bytes(
+            self.take(4)?.try_into().expect("took four octets"),
+        ))
+    }
+
+    fn u64(&mut self) -> Result<u64, BatchFault> {
+        Ok(u64::from_le_bytes(
+            self.take(8)?.try_into().expect("took eight octets"),
+        ))
+    }
+
+    #[inline(always)]
+    fn publish(&mut self, began_at: usize) -> Result<Command<'a>, BatchFault> {
+        let mut head = self.take(PUBLISH_HEAD_BYTES)?;
+        let (flags, priority) = (head.get_u8(), head.get_u8());
+        let published_at = Timestamp(head.get_u64_le());
+        let expires_at = head.get_u64_le();
+        let meta = EntryMeta {
+            persistent: flags & PERSISTENT != 0,
+            priority: (flags & HAS_PRIORITY != 0).then_some(priority),
+            published_at,
+            expires_at: (expires_at != 0).then_some(Timestamp(expires_at)),
+            delivery_count: head.get_u32_le(),
+            acquired_count: head.get_u32_le(),
+        };
+        let targets = usize::from(head.get_u16_le());
+        let targets = Ids(self.take(8 * targets)?);
+        self.publish_head = &self.batch[began_at..self.at];
+        let blob_len = self.u32()?;
+        let blob_at = self.at as u32;
+        self.take(blob_len as usize)?;
+        Ok(Command::Publish {
+            meta,
+            targets,
+            blob_at,
+            blob_len,
+        })
+    }
+
+    #[inline(always)]
+    fn command(&mut self) -> Result<Command<'a>, BatchFault> {
+        let at = self.at;
+        match self.u8()? {
+            PUBLISH => self.publish(at),
+            FORGET => {
+                let queue = self.u64()?;
+                let count = self.u32()? as usize;
+                let len = count.checked_mul(8).ok_or(BatchFault::Truncated(self.at))?;
+                Ok(Command::Forget {
+                    queue,
+                    entries: Ids(self.take(len)?),
+                })
+            }
+            RETURNED => Ok(Command::Returned {
+                queue: self.u64()?,
+                entry: self.u64()?,
+                counted: Counted {
+                    delivery_count: self.u32()?,
+                    acquired_count: self.u32()?,
+                    standing: Standing::InLine,
+                },
+            }),
+            STANDS => Ok(Command::Returned {
+                queue: self.u64()?,
+                entry: self.u64()?,
+                counted: Counted::read(self.take(COUNTED_BYTES)?)
+                    .ok_or(BatchFault::Standing(at))?,
+            }),
+            HANDED_OUT => Ok(Command::HandedOut {
+                queue: self.u64()?,
+                up_to_index: self.u64()?,
+            }),
+            command => Err(BatchFault::UnknownCommand { command, at }),
+        }
+    }
+}
+
+impl<'a> Iterator for Commands<'a> {
+    type Item = Result<Command<'a>, BatchFault>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.at >= self.batch.len() {
+            return None;
+        }
+        let command = self.command();
+        if command.is_err() {
+            self.at = self.batch.len();
+        }
+        Some(command)
+    }
+}
+
+/// A blob with its parts found.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Blob<'a> {
+    pub(crate) dead_lettered: bool,
+    pub(crate) has_bcc: bool,
+    pub(crate) keys_replaced: bool,
+    pub(crate) exchange: &'a str,
+    pub(crate) routing_key: RoutingKey<'a>,
+    pub(crate) properties: &'a [u8],
+    pub(crate) body: &'a [u8],
+}
+
+impl<'a> Blob<'a> {
+    /// Finds the parts; `None` when the bytes are no blob.
+    pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
+        Self::parse_expecting(bytes, ("", b""))
+    }
+
+    /// As `parse`, but an exchange or stored key that equals one of `names` is given as that very slice.
+    #[inline(always)]
+    pub(crate) fn parse_expecting(bytes: &'a [u8], names: (&'a str, &'a [u8])) -> Option<Self> {
+        let (&flags, rest) = bytes.split_first()?;
+        let (exchange, rest) = short(rest, names.0)?;
+        let (key, rest) = short_bytes(rest)?;
+        let routing_key = RoutingKey {
+            stored: if is_same_name(key, names.1) {
+                names.1
+            } else {
+                key
+            },
+            is_escaped: flags & BLOB_RAW_KEY == 0,
+        };
+        let (len, rest) = rest.split_first_chunk::<4>()?;
+        let (properties, body) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        let dead_lettered = flags & BLOB_DEAD_LETTERED != 0;
+        let has_bcc = flags & BLOB_HAS_BCC != 0;
+        Some(Self {
+            dead_lettered,
+            has_bcc,
+            keys_replaced: flags & BLOB_KEYS_REPLACED != 0,
+            exchange,
+            routing_key,
+            properties,
+            body,
+        })
+    }
+
+    /// What queues may count of it.
+    pub(crate) fn lengths(&self) -> Lengths {
+        Lengths::of(self.properties, self.body.len(), self.dead_lettered)
+    }
+
+    /// The same message, about to be stored once more.
+    pub(crate) fn again(&self) -> NewMessage<'a> {
+        NewMessage {
+            exchange: self.exchange,
+            routing_key: self.routing_key,
+            properties: self.properties,
+            body: self.body,
+            dead_lettered: self.dead_lettered,
+            has_bcc: self.has_bcc,
+            keys_replaced: self.keys_replaced,
+        }
+    }
+
+    /// The message as it leaves; `owner` is what the blob lies in.
+    pub(crate) fn view(&self, owner: &'a Bytes) -> MessageView<'a> {
+        MessageView {
+            exchange: self.exchange,
+            routing_key: self.routing_key,
+            properties: self.properties,
+            body: self.body,
+            owner,
+        }
+    }
+}
+
+#[inline]
+fn short<'a>(bytes: &'a [u8], expected: &'a str) -> Option<(&'a str, &'a [u8])> {
+    let (text, rest) = short_bytes(bytes)?;
+    let text = match text {
+        [] => "",
+        _ if text == expected.as_bytes() => expected,
+        _ => std::str::from_utf8(text).ok()?,
+    };
+    Some((text, rest))
+}
+
+fn short_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&len, rest) = bytes.split_first()?;
+    rest.split_at_checked(usize::from(len))
+}
+
+/// Octets that the length limits of queues may count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lengths {
+    /// Without the death history that a broker wrote: a message does not grow by dying.
+    // rabbitmq: quorum queues count no annotations.
+    pub(crate) properties: u32,
+    pub(crate) body: u32,
+}
+
+impl Lengths {
+    fn of(properties: &[u8], body: usize, dead_lettered: bool) -> Self {
+        let history = match dead_lettered {
+            true => dead_letter::history_bytes(Properties::trusted(properties)),
+            false => 0,
+        };
+        Self {
+            properties: (properties.len() - history) as u32,
+            body: body as u32,
+        }
+    }
+}
+
+/// Where in its batch a blob lies, and what queues count of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BlobPlace {
+    pub(crate) at: u32,
+    pub(crate) len: u32,
+    pub(crate) lengths: Lengths,
+    pub(crate) dead_lettered: bool,
+}
+
+impl BlobPlace {
+    /// `None` when those bytes of the batch are no blob.
+    #[inline(always)]
+    pub(crate) fn of(batch: &[u8], at: u32, len: u32) -> Option<Self> {
+        let blob = batch.get(at as usize..)?.get(..len as usize)?;
+        Some(Self {
+            at,
+            len,
+            lengths: blob_lengths(blob)?,
+            dead_lettered: blob.first()? & BLOB_DEAD_LETTERED != 0,
+        })
+    }
+}
+
+/// The lengths of a blob's properties and body, for whoever only counts: its names are not looked at.
+#[inline(always)]
+pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<Lengths> {
+    let (&flags, rest) = bytes.split_first()?;
+    let (_, rest) = short_bytes(rest)?;
+    let (_, rest) = short_bytes(rest)?;
+    let (len, rest) = rest.split_first_chunk::<4>()?;
+    let (properties, body) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    Some(Lengths::of(
+        properties,
+        body.len(),
+        flags & BLOB_DEAD_LETTERED != 0,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MESSAGE: NewMessage<'_> = NewMessage {
+        exchange: "orders",
+        routing_key: RoutingKey::new(b"eu.new"),
+        properties: &[0x10, 0, 2],
+        body: b"hello",
+        dead_lettered: true,
+        has_bcc: false,
+        keys_replaced: true,
+    };
+
+    fn meta() -> EntryMeta {
+        EntryMeta {
+            persistent: true,
+            priority: Some(0),
+            published_at: Timestamp(70),
+            expires_at: Some(Timestamp(77)),
+            delivery_count: 3,
+            acquired_count: 4,
+        }
+    }
+
+    fn counted(standing: Standing) -> Counted {
+        Counted {
+            delivery_count: 1,
+            acquired_count: 2,
+            standing,
+        }
+    }
+
+    fn batch() -> Vec<u8> {
+        let mut batch = vec![BATCH_VERSION];
+        put_publish(&mut batch, &meta(), [7, 9].into_iter(), &MESSAGE);
+        put_forget(&mut batch, 7, &[1, 2, 3]);
+        put_returned(&mut batch, 9, 5, &counted(Standing::InLine));
+        put_handed_out(&mut batch, 9, 77);
+        put_returned(&mut batch, 9, 5, &counted(Standing::HeldBack(Timestamp(7))));
+        batch
+    }
+
+    #[test]
+    fn publishes_that_are_alike_are_written_as_any_other_and_read_in_a_row() {
+        let put = |batch: &mut Vec<u8>, queue: u64, message: &NewMessage<'_>| {
+            put_publish(batch, &meta(), [queue].into_iter(), message)
+        };
+        let (mut each, mut alike) = (vec![BATCH_VERSION], vec![BATCH_VERSION]);
+        put(&mut each, 7, &MESSAGE);
+        let first = put(&mut alike, 7, &MESSAGE);
+        let mut blobs = Vec::new();
+        for (own, body) in [
+            (None, &b""[..]),
+            (Some(&[0, 0][..]), b"longer"),
+            (None, b"x"),
+        ] {
+            let properties = own.unwrap_or(MESSAGE.properties);
+            put(
+                &mut each,
+                7,
+                &NewMessage {
+                    properties,
+                    body,
+                    ..MESSAGE
+                },
+            );
+            let len = first.again(&mut alike, own, body);
+            blobs.push(((alike.len() - len) as u32, len as u32));
+        }
+        assert_eq!(alike, each);
+        put(&mut alike, 8, &MESSAGE);
+        let mut commands = Commands::of(&alike).unwrap();
+        assert_eq!(commands.next_alike(), None);
+        commands.next();
+        assert_eq!(
+            Vec::from_iter(std::iter::from_fn(|| commands.next_alike())),
+            blobs
+        );
+        assert_eq!(commands.map(Result::unwrap).count(), 1);
+    }
+
+    #[test]
+    fn a_batch_reads_back_as_it_was_written() {
+        let batch = batch();
+        let commands: Vec<_> = Commands::of(&batch).unwrap().map(Result::unwrap).collect();
+        let Command::Publish {
+            meta: read,
+            targets,
+            blob_at,
+            blob_len,
+        } = commands[0]
+        else {
+            panic!("expected a publish, got {:?}", commands[0]);
+        };
+        assert_eq!(read, meta());
+        assert_eq!(targets.iter().collect::<Vec<_>>(), [7, 9]);
+        let blob = &batch[blob_at as usize..][..blob_len as usize];
+        assert_eq!(blob_lengths(blob), Some(MESSAGE.lengths()));
+        let (properties, body) = (3, 5);
+        assert_eq!(MESSAGE.lengths(), Lengths { properties, body });
+        let blob = Blob::parse(blob).unwrap();
+        assert!(blob.dead_lettered);
+        assert_eq!(blob.exchange, "orders");
+        assert_eq!(blob.routing_key.bytes(), &b"eu.new"[..]);
+        assert_eq!(
+            (blob.properties, blob.body),
+            (&[0x10, 0, 2][..], &b"hello"[..])
+        );
+        let Command::Forget { queue: 7, entries } = commands[1] else {
+            panic!("expected a forget, got {:?}", commands[1]);
+        };
+        assert_eq!(entries.iter().collect::<Vec<_>>(), [1, 2, 3]);
+        let returned = Command::Returned {
+            queue: 9,
+            entry: 5,
+            counted: counted(Standing::InLine),
+        };
+        assert_eq!(commands[2], returned);
+        let held_back = Command::Returned {
+            queue: 9,
+            entry: 5,
+            counted: counted(Standing::HeldBack(Timestamp(7))),
+        };
+        assert_eq!(commands[4], held_back);
+        assert_eq!(
+            commands[3],
+            Command::HandedOut {
+                queue: 9,
+                up_to_index: 77
+            }
+        );
+    }
+
+    #[test]
+    fn every_cut_of_a_batch_is_a_fault_or_fewer_commands() {
+        let batch = batch();
+        for len in 0..batch.len() {
+            let Ok(commands) = Commands::of(&batch[..len]) else {
+                continue;
+            };
+            let whole = commands.take_while(Result::is_ok).count();
+            assert!(whole < 5, "a cut at {len} still read five commands");
+        }
+    }
+
+    #[test]
+    fn a_routing_key_is_stored_as_its_bytes() {
+        for key in [&[0xFF; 255][..], "caf\u{F7E9}".as_bytes()] {
+            let message = NewMessage {
+                routing_key: RoutingKey::new(key),
+                ..NewMessage::EMPTY
+            };
+            let mut bytes = Vec::new();
+            put_blob(&mut bytes, &message);
+            assert_eq!(bytes.len(), message.blob_len());
+            assert_eq!(&bytes[3..][..key.len()], key);
+            assert_eq!(Blob::parse(&bytes).unwrap().routing_key.bytes(), key);
+        }
+    }
+
+    #[test]
+    fn a_key_that_the_first_release_escaped_is_read_and_stored_again_unchanged() {
+        let old = b"\x00\x01x\x06caf\xef\x9f\xa9\x02\x00\x00\x00\x00\x00body";
+        let blob = Blob::parse(old).unwrap();
+        assert_eq!(blob.routing_key.bytes(), &b"caf\xe9"[..]);
+        let mut again = Vec::new();
+        put_blob(&mut again, &blob.again());
+        assert_eq!(again, old);
+    }
+
+    #[test]
+    fn an_unknown_version_is_refused() {
+        assert_eq!(Commands::of(&[9]).err(), Some(BatchFault::Version(9)));
+    }
+}

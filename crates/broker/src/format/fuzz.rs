@@ -1,0 +1,162 @@
+//! Fuzz harness for batches and queue checkpoints. Each input is read as both.
+
+use amqp::{Properties, PropertiesBuilder};
+use broker_core::Timestamp;
+use broker_core::dead_letter::DeathReason;
+use broker_core::queue::EntryId;
+
+use super::batch::{self, Blob, BlobPlace, Command, Commands, EntryMeta, NewMessage};
+use super::checkpoint::{Checkpoint, Ledger};
+use super::delivery_state::{Counted, Standing};
+use crate::engine::apply::first_id_after;
+
+/// Runs one input. Returns whether it is a valid batch or a valid checkpoint.
+///
+/// # Panics
+/// Two readers of the same bytes disagree, or a value changes when it is written again.
+pub fn run(input: &[u8]) -> bool {
+    let is_batch = read_batch(input);
+    read_checkpoint(input) || is_batch
+}
+
+/// Returns whether the whole batch is valid.
+pub(crate) fn read_batch(batch: &[u8]) -> bool {
+    let Ok(commands) = Commands::of(batch) else {
+        return false;
+    };
+    let mut blobs = Vec::new();
+    let mut is_valid = true;
+    for command in commands {
+        match command {
+            Ok(Command::Publish {
+                blob_at, blob_len, ..
+            }) => {
+                blobs.push((blob_at, blob_len));
+                is_valid &= read_blob(batch, blob_at, blob_len);
+            }
+            Ok(Command::HandedOut { up_to_index, .. }) => {
+                assert!(first_id_after(up_to_index) >= up_to_index);
+            }
+            Ok(Command::Forget { .. } | Command::Returned { .. }) => {}
+            Err(_) => is_valid = false,
+        }
+    }
+    assert_eq!(blobs_as_the_leader_finds_them(batch), blobs);
+    is_valid
+}
+
+/// The leader has a faster way over similar publishes. It must number them as its followers do.
+fn blobs_as_the_leader_finds_them(batch: &[u8]) -> Vec<(u32, u32)> {
+    let mut commands = Commands::of(batch).expect("the caller has checked the version");
+    let mut blobs = Vec::new();
+    while let Some(Ok(command)) = commands.next() {
+        if let Command::Publish {
+            blob_at, blob_len, ..
+        } = command
+        {
+            blobs.push((blob_at, blob_len));
+            blobs.extend(std::iter::from_fn(|| commands.next_alike()));
+        }
+    }
+    blobs
+}
+
+fn read_blob(batch: &[u8], at: u32, len: u32) -> bool {
+    let place = BlobPlace::of(batch, at, len);
+    let bytes = &batch[at as usize..][..len as usize];
+    let Some(blob) = Blob::parse(bytes) else {
+        return false;
+    };
+    assert_eq!(place.map(|place| place.lengths), Some(blob.lengths()));
+    let mut again = Vec::new();
+    batch::put_blob(&mut again, &blob.again());
+    // The first byte may have had unknown flags.
+    assert_eq!(again[1..], bytes[1..]);
+    true
+}
+
+fn read_checkpoint(bytes: &[u8]) -> bool {
+    let Some(checkpoint) = Checkpoint::read(bytes) else {
+        return false;
+    };
+    let floor = checkpoint.floor;
+    let ends = checkpoint
+        .dead
+        .iter()
+        .flat_map(|(first, last)| [first, last]);
+    let near = ends
+        .chain([floor])
+        .flat_map(|id| [id.wrapping_sub(1), id, id.wrapping_add(1)]);
+    let probes = Vec::from_iter(near.map(|id| (id, checkpoint.is_dead(id))));
+    let mut ledger = Ledger::resume(checkpoint);
+    // Joining must keep every live entry alive.
+    let live = Vec::from_iter(
+        probes
+            .iter()
+            .filter(|(_, is_dead)| !is_dead)
+            .map(|(id, _)| *id),
+    );
+    ledger.join(|from| live.iter().copied().filter(|id| *id >= from).min());
+    let mut written = Vec::new();
+    ledger.write(floor, &mut written);
+    let again = Checkpoint::read(&written).expect("a written checkpoint can be read");
+    for (id, is_dead) in probes {
+        assert_eq!(again.is_dead(id), is_dead, "entry {id}");
+    }
+    true
+}
+
+fn counted(standing: Standing) -> Counted {
+    Counted {
+        delivery_count: 1,
+        acquired_count: 2,
+        standing,
+    }
+}
+
+/// Returns a batch with every kind of command.
+pub(crate) fn valid_batch() -> Vec<u8> {
+    let properties = PropertiesBuilder::from(Properties::empty())
+        .header("x-death", 1_i32)
+        .expect("a small table")
+        .build();
+    let message = NewMessage {
+        exchange: "orders",
+        routing_key: crate::RoutingKey::new(b"eu.new"),
+        properties: &properties,
+        body: b"body",
+        dead_lettered: true,
+        ..NewMessage::EMPTY
+    };
+    let meta = EntryMeta {
+        persistent: true,
+        priority: Some(3),
+        expires_at: Some(Timestamp(9)),
+        ..EntryMeta::default()
+    };
+    let mut batch = vec![batch::BATCH_VERSION];
+    let first = batch::put_publish(&mut batch, &meta, [1_u64, 2].into_iter(), &message);
+    first.again(&mut batch, None, b"another body");
+    batch::put_forget(&mut batch, 1, &[3, 4]);
+    for standing in [
+        Standing::InLine,
+        Standing::HeldBack(Timestamp(5)),
+        Standing::Dead(DeathReason::Expired),
+    ] {
+        batch::put_returned(&mut batch, 1, 5, &counted(standing));
+    }
+    batch::put_handed_out(&mut batch, 1, 64);
+    batch
+}
+
+/// Returns valid inputs: a batch and a checkpoint.
+pub fn seeds() -> Vec<Vec<u8>> {
+    let mut ledger = Ledger::default();
+    for id in [3, 4, 9, 20] {
+        ledger.ended(EntryId(id), true);
+    }
+    ledger.returned(EntryId(7), counted(Standing::HeldBack(Timestamp(5))));
+    let mut checkpoint = Vec::new();
+    ledger.write(2, &mut checkpoint);
+    vec![valid_batch(), checkpoint]
+}

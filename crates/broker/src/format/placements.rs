@@ -1,0 +1,93 @@
+//! Which messages of a batch go into which queue. Neighbours mostly go to the same queues, so each queue gets ranges:
+//! a message is noted once, however many queues it has.
+//!
+//! Knows queues by number; not what becomes of a message in them.
+
+use std::ops::Range;
+
+use broker_core::in_place;
+
+use super::batch::Ids;
+
+/// Messages in the order of their batch.
+pub(crate) struct Placements<'a, M> {
+    messages: Vec<M>,
+    ranges: Vec<(u64, Range<usize>)>,
+    /// Where the last messages go, which are in no range yet.
+    targets: Ids<'a>,
+    ranged: usize,
+}
+
+impl<M> Default for Placements<'_, M> {
+    fn default() -> Self {
+        Self {
+            messages: Vec::new(),
+            ranges: Vec::new(),
+            targets: Ids::NONE,
+            ranged: 0,
+        }
+    }
+}
+
+impl<'a, M> Placements<'a, M> {
+    #[inline(always)]
+    pub(crate) fn add(&mut self, targets: Ids<'a>, message: M) {
+        if !targets.iter().eq(self.targets.iter()) {
+            self.end_range();
+            self.targets = targets;
+        }
+        in_place::push(&mut self.messages, || message);
+    }
+
+    fn end_range(&mut self) {
+        let range = self.ranged..self.messages.len();
+        self.ranged = range.end;
+        let each = self.targets.iter().map(|queue| (queue, range.clone()));
+        self.ranges.extend(each);
+    }
+
+    /// Each queue once, with its messages in their order.
+    pub(crate) fn by_queue(
+        &mut self,
+    ) -> impl Iterator<Item = (u64, impl DoubleEndedIterator<Item = &M> + Clone)> {
+        self.end_range();
+        self.ranges.sort_by_key(|(queue, _)| *queue);
+        let messages = &self.messages;
+        self.ranges.chunk_by(|a, b| a.0 == b.0).map(move |ranges| {
+            let own = ranges
+                .iter()
+                .flat_map(|(_, range)| &messages[range.clone()]);
+            (ranges[0].0, own)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::batch::{self, BATCH_VERSION, Command, Commands, EntryMeta, NewMessage};
+
+    #[test]
+    fn each_queue_gets_its_own_messages_in_order_however_the_routes_alternate() {
+        let routes: [&[u64]; 7] = [&[], &[2, 1], &[2, 1], &[3], &[], &[1], &[2, 1]];
+        let mut batch = vec![BATCH_VERSION];
+        for queues in routes {
+            let (meta, queues) = (EntryMeta::default(), queues.iter().copied());
+            batch::put_publish(&mut batch, &meta, queues, &NewMessage::EMPTY);
+        }
+        let mut placements = Placements::default();
+        for (number, command) in Commands::of(&batch).unwrap().enumerate() {
+            if let Ok(Command::Publish { targets, .. }) = command {
+                placements.add(targets, number);
+            }
+        }
+        let placed = placements.by_queue();
+        let placed: Vec<(u64, Vec<usize>)> = placed
+            .map(|(queue, own)| (queue, own.copied().collect()))
+            .collect();
+        assert_eq!(
+            placed,
+            [(1, vec![1, 2, 5, 6]), (2, vec![1, 2, 6]), (3, vec![3])]
+        );
+    }
+}

@@ -1,0 +1,232 @@
+//! Says which queues the loss of a data file affects, and accepts the loss.
+//!
+//! A standalone node continues with its remaining files. A cluster member cannot, because it would
+//! vote without what it has acknowledged; `refetch` repairs it.
+
+use std::path::{Path, PathBuf};
+
+use broker_core::metadata::{Metadata, QueueId, QueueRecord};
+use broker_core::queue::EntryId;
+use storage::{Checked, Found, Loss, LostFile, Recovery, Repair, Storage, StorageError, StoreId};
+
+use super::flush::stream_of;
+use super::member_repair;
+use super::stored_state::StoredState;
+use crate::base::data_dir::RESTORING;
+use crate::base::error::OpenError;
+use crate::engine::apply::index_of;
+use crate::engine::delayed;
+use crate::options::BrokerOptions;
+use crate::replication::membership::identity;
+
+/// The most queues that are named for one file, and the most files in one error.
+const NAMED_MAX: usize = 10;
+
+/// Why a loss cannot be accepted.
+#[derive(Debug, thiserror::Error)]
+pub enum AcceptError {
+    /// The directory is in use, cannot be read or written, or is damaged in another way.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The directory belongs to a cluster of one node, whose log cannot have gaps.
+    #[error(
+        "the data directory belongs to the only member of its cluster, so no peer has its data"
+    )]
+    Clustered,
+    /// Without the metadata, the remaining messages cannot be assigned to their queues.
+    #[error("the file `checkpoints` is missing, damaged, or too old for the other files")]
+    Metadata,
+}
+
+/// What was given up.
+#[derive(Debug, Default)]
+pub struct AcceptedLoss {
+    /// One sentence for each lost file; none if nothing was lost, and nothing was changed.
+    pub lost: Vec<String>,
+    /// The new names of files that cannot be used any more.
+    pub set_aside: Vec<PathBuf>,
+}
+
+/// Makes the data directory of a stopped node open again without the files that were lost.
+///
+/// # Errors
+/// See [`AcceptError`].
+pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptError> {
+    let (known, checked) = StoredState::read(dir, None)?;
+    if known.is_clustered {
+        return accept_on_member(dir, &known, &checked);
+    }
+    if !known.metadata_readable {
+        return Err(AcceptError::Metadata);
+    }
+    if checked.losses.is_empty() {
+        return Ok(AcceptedLoss::default());
+    }
+    let repair = plan_repair(dir, &known, &checked)?;
+    Ok(AcceptedLoss {
+        lost: describe(&known, &checked.losses),
+        set_aside: storage::accept_loss(dir, &repair)?,
+    })
+}
+
+fn accept_on_member(
+    dir: &Path,
+    known: &StoredState,
+    checked: &Checked,
+) -> Result<AcceptedLoss, AcceptError> {
+    let mut lost = describe(known, &checked.losses);
+    let damage = storage::check(dir, |_| {})?.damage.into_iter();
+    lost.extend(damage.map(|damage| format!("{}: {}", damage.path.display(), damage.what)));
+    if !known.metadata_readable || !known.unreadable_states.is_empty() {
+        lost.push("stored definitions or queue states cannot be read".to_owned());
+    }
+    if lost.is_empty() {
+        return Ok(AcceptedLoss::default());
+    }
+    if known.is_only_member() {
+        return Err(AcceptError::Clustered);
+    }
+    let set_aside = Vec::from_iter(member_repair::repair(dir, known, checked)?);
+    Ok(AcceptedLoss { lost, set_aside })
+}
+
+/// Opens the storage. A cluster member that has lost only replicated data is repaired first.
+pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery), OpenError> {
+    let dir = &options.data_dir;
+    if dir.join(RESTORING).exists() {
+        return Err(OpenError::UnfinishedRestore);
+    }
+    member_repair::finish(dir)?;
+    let error = match Storage::open(dir, options.storage.clone()) {
+        Ok(opened) => return Ok(opened),
+        Err(error) => explain(dir, error),
+    };
+    let member = options.cluster.as_ref().filter(|cluster| !cluster.alone);
+    let (Some(member), OpenError::Lost { .. }) = (member, &error) else {
+        return Err(error);
+    };
+    // Refuses the directory of another node.
+    identity::load(dir, member.node)?;
+    let Ok(Some(set_aside)) = member_repair::repair_if_lossless(dir, member.node)
+        .inspect_err(|error| tracing::warn!(%error, "failed to repair the data directory"))
+    else {
+        return Err(error);
+    };
+    tracing::error!(%error, set_aside = %set_aside.display(),
+        "data files are lost; this node fetches definitions and quorum queues from its peers. \
+         Delete the set-aside directory once it has caught up");
+    Ok(Storage::open(dir, options.storage.clone())?)
+}
+
+/// Queues are numbered in the order of their declarations. After a lost declaration, later
+/// records would reach the wrong queues, so the journal then ends with the first lost file.
+fn plan_repair(dir: &Path, known: &StoredState, checked: &Checked) -> Result<Repair, AcceptError> {
+    let mut repair = Repair::default();
+    let lacks_declarations = known.lacks_declarations();
+    let mut unknown_stores = known.unknown_stores(checked);
+    if has_lost_checkpoints(checked) && (lacks_declarations || !unknown_stores.is_empty()) {
+        return Err(AcceptError::Metadata);
+    }
+    let first_lost = checked.losses.iter().find_map(|loss| match loss.file {
+        LostFile::Journal(file) => Some(file),
+        _ => None,
+    });
+    if lacks_declarations && first_lost.is_some() {
+        repair.last_journal_file = first_lost;
+        unknown_stores = StoredState::read(dir, first_lost)?
+            .0
+            .unknown_stores(checked);
+    }
+    repair.stores = unknown_stores;
+
+    // A message may be in a segment although its record is lost; no new one may get its id.
+    let mut last_index = 0;
+    storage::check(dir, |found| {
+        if let Found::Item { id, .. } = found {
+            last_index = index_of(EntryId(id)).max(last_index);
+        }
+    })?;
+    let metadata = known.metadata.read();
+    let last_group = metadata.queues().map(|queue| queue.group).max();
+    // Classic queues come first, then the groups of quorum queues.
+    let streams = (0..=last_group.unwrap_or(0) + 1).map(stream_of);
+    repair.last_indexes = streams.map(|stream| (stream, last_index)).collect();
+    Ok(repair)
+}
+
+fn has_lost_checkpoints(checked: &Checked) -> bool {
+    let mut losses = checked.losses.iter();
+    losses.any(|loss| loss.file == LostFile::Checkpoints)
+}
+
+/// Adds the affected queues to an error about lost files; other errors stay as they are.
+fn explain(dir: &Path, error: StorageError) -> OpenError {
+    let StorageError::Lost(losses) = &error else {
+        return OpenError::Storage(error);
+    };
+    let Ok((known, checked)) = StoredState::read(dir, None) else {
+        return OpenError::Storage(error);
+    };
+    if has_lost_checkpoints(&checked)
+        && let Some(store) = known.unknown_stores(&checked).first()
+    {
+        return OpenError::OldMetadata { queue: store.0 };
+    }
+    let (named, others) = losses.split_at(losses.len().min(NAMED_MAX));
+    let mut files = describe(&known, named);
+    if !others.is_empty() {
+        let noun = if others.len() == 1 { "file" } else { "files" };
+        files.push(format!("and {} more {noun}", others.len()));
+    }
+    OpenError::Lost { files }
+}
+
+/// One sentence for each loss, with the queues that it affects.
+pub(crate) fn describe(known: &StoredState, losses: &[Loss]) -> Vec<String> {
+    let metadata = known.metadata.read();
+    let sentences = losses.iter().map(|loss| {
+        let affected = match loss.file {
+            LostFile::Segment(store, _) => owner_of(&metadata, store),
+            LostFile::Journal(_) | LostFile::Checkpoints => any_queue(&metadata),
+            LostFile::Manifest => "the detection of other lost files".to_owned(),
+        };
+        format!("{loss} (affected: {affected})")
+    });
+    sentences.collect()
+}
+
+fn owner_of(metadata: &Metadata, store: StoreId) -> String {
+    let id = QueueId(store.0);
+    if let Some(queue) = metadata.queue_by_id(id) {
+        return name_of(queue);
+    }
+    let exchanges = delayed::exchanges(metadata);
+    match exchanges.iter().find(|found| found.delay_store == Some(id)) {
+        Some(exchange) => format!(
+            "delayed exchange '{}' in vhost '{}'",
+            exchange.name.as_str(),
+            exchange.vhost.as_str()
+        ),
+        None => format!("queue number {}, which is deleted or unknown", id.0),
+    }
+}
+
+/// All queues share the journal and the checkpoint file, and nothing else says what these held.
+fn any_queue(metadata: &Metadata) -> String {
+    let durable = metadata.queues().filter(|queue| queue.durable);
+    let mut names: Vec<String> = durable.map(|queue| name_of(queue)).collect();
+    names.sort_unstable();
+    let others = names.len().saturating_sub(NAMED_MAX);
+    names.truncate(NAMED_MAX);
+    if others > 0 {
+        let noun = if others == 1 { "queue" } else { "queues" };
+        names.push(format!("{others} more {noun}"));
+    }
+    names.insert(0, "possibly definitions and any durable queue".to_owned());
+    names.join(", ")
+}
+
+fn name_of(queue: &QueueRecord) -> String {
+    let (name, vhost) = (queue.name.as_str(), queue.vhost.as_str());
+    format!("queue '{name}' in vhost '{vhost}'")
+}

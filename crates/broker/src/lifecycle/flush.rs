@@ -1,0 +1,452 @@
+//! The broker's side of storage: which items of a full journal file are still wanted, where they
+//! went, and the state of a queue in a few bytes.
+
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use amqp::Properties;
+use broker_core::metadata::QueueId;
+use broker_core::queue::{EntryId, EntryView};
+use cluster::CommitShards;
+use storage::{Ends, FileId, LiveItem, Location, Owner, StoreId, StreamId, Tier};
+
+use crate::base::clock;
+use crate::engine::Node;
+use crate::engine::apply::{entry_id, first_id_after};
+use crate::engine::route::keeps;
+use crate::format::batch::Blob;
+use crate::format::journal_index::METADATA_STORE;
+use crate::format::message_ref::{Content, LoadedBlob};
+use crate::log::Commitment;
+use crate::queue::{Lane, Queue};
+use crate::resources::memory::ENTRY_BYTES;
+
+/// Items handed to the flush at once; the queue's lock is held for no longer.
+const LIVE_ITEMS_SLICE: usize = 1_000;
+
+/// Stream of the metadata group.
+pub(crate) const METADATA_STREAM: StreamId = StreamId(0);
+
+/// The journal stream of a group.
+pub(crate) fn stream_of(group: u32) -> StreamId {
+    StreamId(group + 1)
+}
+
+/// The group whose stream this is.
+pub(crate) fn group_of(stream: StreamId) -> Option<u32> {
+    stream.0.checked_sub(1)
+}
+
+/// What is kept beside an item so that its queue can be restored without reading it.
+///
+/// ```text
+/// bits 0–39 expires at, milliseconds since 2020 (0 never) · 40–47 priority + 1 (0 none)
+///      48–63 bytes that length limits do not count, 65,535 when more
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Attributes {
+    pub(crate) expires_at: Option<broker_core::Timestamp>,
+    pub(crate) priority: Option<u8>,
+    /// Bytes of the blob that the length limits of its queue do not count.
+    pub(crate) uncounted_bytes: Option<u16>,
+}
+
+const EPOCH_2020_MS: u64 = 1_577_836_800_000;
+const EXPIRY_MASK: u64 = (1 << 40) - 1;
+
+impl Attributes {
+    pub(crate) fn pack(self) -> u64 {
+        let expiry = self.expires_at.map_or(0, |at| {
+            at.0.saturating_sub(EPOCH_2020_MS).clamp(1, EXPIRY_MASK)
+        });
+        // Priority 255 shares its code with 254: both are above every level that queues have but one.
+        let priority = self
+            .priority
+            .map_or(0, |priority| u64::from(priority.min(254)) + 1);
+        let head = u64::from(self.uncounted_bytes.unwrap_or(u16::MAX));
+        expiry | priority << 40 | head << 48
+    }
+
+    /// Whether two items are alike in all but their sizes, and neither expires.
+    pub(crate) fn wait_alike(packed: u64, other: u64) -> bool {
+        let without_head = (1 << 48) - 1;
+        packed & EXPIRY_MASK == 0 && (packed ^ other) & without_head == 0
+    }
+
+    pub(crate) fn unpack(packed: u64) -> Self {
+        let expiry = packed & EXPIRY_MASK;
+        let priority = (packed >> 40) as u8;
+        let head = (packed >> 48) as u16;
+        Self {
+            expires_at: (expiry != 0).then(|| broker_core::Timestamp(EPOCH_2020_MS + expiry)),
+            priority: priority.checked_sub(1),
+            uncounted_bytes: (head != u16::MAX).then_some(head),
+        }
+    }
+}
+
+pub(crate) struct StoreOwner {
+    node: Weak<Node>,
+    commits: Arc<CommitShards>,
+}
+
+impl StoreOwner {
+    pub(crate) fn new(node: Weak<Node>, commits: Arc<CommitShards>) -> Self {
+        Self { node, commits }
+    }
+
+    fn queue(&self, store: StoreId) -> Option<Arc<Queue>> {
+        self.node.upgrade()?.queue(QueueId(store.0))
+    }
+}
+
+/// See [`Attributes::uncounted_bytes`]; `None` when there are too many to be kept beside the item.
+pub(crate) fn uncounted(blob_len: usize, counted_bytes: u32) -> Option<u16> {
+    u16::try_from(blob_len.saturating_sub(counted_bytes as usize)).ok()
+}
+
+/// The bytes of an entry for a segment; `None` when they are in one already.
+fn live_item(entry: &EntryView<'_, Content>) -> Option<LiveItem> {
+    let Content::Resident { batch, at, len } = &*entry.content else {
+        return None;
+    };
+    let bytes = LoadedBlob::resident(batch, *at, *len).bytes();
+    let attributes = Attributes {
+        expires_at: entry.expires_at,
+        priority: Some(entry.priority),
+        uncounted_bytes: uncounted(bytes.len(), entry.bytes),
+    };
+    Some(LiveItem {
+        id: entry.id.0,
+        attributes: attributes.pack(),
+        offset: batch.offset_in_file(*at),
+        bytes,
+    })
+}
+
+/// The same for a message whose end is not committed. Its queue has forgotten when it expires.
+fn ended_item(queue: &Queue, id: EntryId, content: &Content) -> Option<LiveItem> {
+    let Content::Resident { batch, at, len } = content else {
+        return None;
+    };
+    let bytes = LoadedBlob::resident(batch, *at, *len).bytes();
+    let blob = Blob::parse(&bytes)?;
+    let attributes = Attributes {
+        expires_at: None,
+        priority: Properties::trusted(blob.properties).scan().priority,
+        uncounted_bytes: uncounted(bytes.len(), queue.logical_bytes(blob.lengths())),
+    };
+    Some(LiveItem {
+        id: id.0,
+        attributes: attributes.pack(),
+        offset: batch.offset_in_file(*at),
+        bytes,
+    })
+}
+
+/// Puts such messages among live items, in the order of ids: if this node dies, they live.
+fn add_ended(
+    node: &Node,
+    queue: &Queue,
+    ids: Range<u64>,
+    file: Option<FileId>,
+    out: &mut Vec<LiveItem>,
+) {
+    let Lane::Group(group) = queue.lane else {
+        return;
+    };
+    let live = out.len();
+    node.groups.each_open_end(group, queue.id, |ended| {
+        let wanted = ended.residents.iter().filter(|(id, content)| {
+            ids.contains(&id.0) && (file.is_none() || content.file() == file)
+        });
+        out.extend(wanted.filter_map(|(id, content)| ended_item(queue, *id, content)));
+    });
+    if out.len() > live {
+        out.sort_unstable_by_key(|item| item.id);
+    }
+}
+
+impl Owner for StoreOwner {
+    fn applied(&self, file: FileId, last: &[(StreamId, u64)]) -> bool {
+        let Some(node) = self.node.upgrade() else {
+            return false;
+        };
+        // In this order: what is in the file is known when all its records were taken in.
+        self.commits.applied(last)
+            && node
+                .replication
+                .as_ref()
+                .is_none_or(|replication| replication.has_applied(&node, file))
+    }
+
+    fn applies_by_writing(&self) -> bool {
+        self.node
+            .upgrade()
+            .is_some_and(|node| node.replication.is_some())
+    }
+
+    fn open_ends(&self, store: StoreId) -> Option<Ends> {
+        let Some(node) = self.node.upgrade() else {
+            return Some(Box::new(|| false));
+        };
+        let queue = self
+            .queue(store)
+            .filter(|queue| node.replicates(queue.lane))?;
+        let Lane::Group(group) = queue.lane else {
+            return None;
+        };
+        // Whoever has its lock may have released a place and not told the group yet.
+        queue.while_cold(|state| queue.tell_gone(&node, state));
+        let (lot, node) = (node.groups.open_ends(group)?, self.node.clone());
+        let is_committed =
+            move |node: Arc<Node>| node.groups.commitment(group, lot) == Commitment::Committed;
+        Some(Box::new(move || node.upgrade().is_some_and(is_committed)))
+    }
+
+    fn overdrawn(&self, is_overdrawn: bool) {
+        if let Some(node) = self.node.upgrade() {
+            node.pressure.set_overdrawn(is_overdrawn);
+        }
+    }
+
+    fn touched(&self, file: FileId) -> Vec<StoreId> {
+        self.node
+            .upgrade()
+            .map_or_else(Vec::new, |node| node.files.flushing(file))
+    }
+
+    fn live_items(&self, store: StoreId, file: FileId, from: u64, out: &mut Vec<LiveItem>) {
+        let Some(node) = self.node.upgrade() else {
+            return;
+        };
+        let Some(queue) = self.queue(store) else {
+            return;
+        };
+        let Lane::Group(group) = queue.lane else {
+            return;
+        };
+        let Some((first, last)) = node.files.indexes(file, stream_of(group)) else {
+            return;
+        };
+        let from = from.max(entry_id(first, 0).0);
+        let end = first_id_after(last);
+        queue.with_state(|state| {
+            let live = state
+                .machine
+                .live_from(EntryId(from))
+                .take_while(|entry| entry.id.0 < end);
+            let in_file = live.filter(|entry| {
+                entry.content.file() == Some(file) && keeps(queue.kind, entry.persistent)
+            });
+            out.extend(
+                in_file
+                    .filter_map(|entry| live_item(&entry))
+                    .take(LIVE_ITEMS_SLICE),
+            );
+            add_ended(
+                &node,
+                &queue,
+                from..out.last().map_or(end, |last| last.id),
+                Some(file),
+                out,
+            );
+        });
+    }
+
+    fn relocated(&self, tier: Tier, store: StoreId, moved: &[(u64, Location)]) -> Vec<Location> {
+        let Some(queue) = self.queue(store) else {
+            return moved.iter().map(|(_, location)| *location).collect();
+        };
+        let Some(node) = self.node.upgrade() else {
+            return Vec::new();
+        };
+        let (unwanted, room) = queue.with_state(|state| {
+            let mut unwanted = Vec::new();
+            for (id, location) in moved {
+                if state.relocate(tier, EntryId(*id), *location) {
+                    continue;
+                }
+                if tier == Tier::Durable {
+                    state.ledger.dead_in_segment(EntryId(*id));
+                }
+                unwanted.push(*location);
+            }
+            let room = queue.tell_size(&node, clock::now(), state);
+            (unwanted, room)
+        });
+        if room {
+            queue.let_in(&node);
+        }
+        unwanted
+    }
+
+    fn living(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>) {
+        let Some(queue) = self.queue(store) else {
+            items.clear();
+            return;
+        };
+        queue.with_state(|state| {
+            items.retain(|(id, location)| {
+                let entry = state.machine.entry(EntryId(*id));
+                entry.is_some_and(|entry| entry.content.place() == Some((tier, location)))
+            });
+        });
+    }
+
+    fn paging_starts(&self, store: StoreId, keep_bytes: u64) -> u64 {
+        let Some(queue) = self.queue(store) else {
+            return 0;
+        };
+        let is_replicated = self
+            .node
+            .upgrade()
+            .is_some_and(|node| node.replicates(queue.lane));
+        queue.with_state(|state| {
+            let mut kept_bytes = 0;
+            let first = state.machine.live_from(EntryId(0)).find(|entry| {
+                if let Content::Resident { len, .. } = &*entry.content {
+                    kept_bytes += u64::from(*len) + ENTRY_BYTES;
+                }
+                kept_bytes > keep_bytes
+            });
+            match first {
+                None => u64::MAX,
+                // Its segments must hold all that comes before their last message (`queue::cold`).
+                Some(_) if is_replicated => 0,
+                Some(entry) => entry.id.0,
+            }
+        })
+    }
+
+    fn pageable(&self, tier: Tier, store: StoreId, from: u64, out: &mut Vec<LiveItem>) {
+        let Some(queue) = self.queue(store) else {
+            return;
+        };
+        queue.with_state(|state| {
+            let live = state.machine.live_from(EntryId(from));
+            let leaving = live.filter(|entry| {
+                let survives = entry.content.is_logged() && keeps(queue.kind, entry.persistent);
+                survives == (tier == Tier::Durable)
+            });
+            out.extend(
+                leaving
+                    .filter_map(|entry| live_item(&entry))
+                    .take(LIVE_ITEMS_SLICE),
+            );
+            if let (Some(node), Some(last)) = (self.node.upgrade(), out.last()) {
+                add_ended(&node, &queue, from..last.id, None, out);
+            }
+        });
+    }
+
+    fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
+        let node = self.node.upgrade()?;
+        if store == METADATA_STORE {
+            return node.metadata.checkpoint(out);
+        }
+        if let Some(replication) = &node.replication
+            && crate::replication::stream_of_control(store).is_some()
+        {
+            return replication.checkpoint(&node.files, store, out);
+        }
+        let queue = self.queue(store)?;
+        let Lane::Group(group) = queue.lane else {
+            return None;
+        };
+        // How far the flushed file goes: what is in later files is replayed from them.
+        let covered = node.files.flushed(stream_of(group));
+        queue.with_state(|state| {
+            if state.is_deleted() {
+                return None;
+            }
+            let first_live = state
+                .machine
+                .live_from(EntryId(0))
+                .next()
+                .map(|entry| entry.id.0);
+            let floor = first_live.unwrap_or_else(|| first_id_after(covered));
+            state.join_ledger();
+            let mut open = Vec::new();
+            node.groups
+                .each_open_end(group, queue.id, |ended| open.extend(&ended.ranges));
+            state.ledger.write_sparing(floor, open, out);
+            Some(covered)
+        })
+    }
+
+    fn released(&self, file: FileId) {
+        if let Some(node) = self.node.upgrade() {
+            node.files.forget(file);
+            if let Some(replication) = &node.replication {
+                replication.released(&node.files);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::Timestamp;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_message_that_is_stored_again_survives_although_its_earlier_copy_was_dead() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let broker = crate::Broker::open(crate::BrokerOptions::new(dir.path())).await;
+        let broker = broker.expect("an empty directory opens");
+        let queue = broker
+            .node()
+            .new_queue(&crate::engine::unpin::tests::transient_queue());
+        let id = entry_id(41, 0);
+        let location = |offset| Location {
+            segment: 1,
+            offset,
+            len: 8,
+        };
+        let mut checkpoint = Vec::new();
+        queue.with_state(|state| {
+            state.ledger.dead_in_segment(id);
+            state.machine.restore(broker_core::queue::Entry {
+                id,
+                content: Content::Stored(location(32)),
+                bytes: 8,
+                priority: None,
+                persistent: true,
+                expires_at: None,
+                delivery_count: 0,
+                acquired_count: 0,
+            });
+            assert!(state.relocate(Tier::Durable, id, location(72)));
+            state.ledger.write(id.0, &mut checkpoint);
+        });
+        let checkpoint =
+            crate::format::checkpoint::Checkpoint::read(&checkpoint).expect("it reads back");
+        assert!(!checkpoint.is_dead(id.0));
+        broker.shutdown().await.expect("it stops");
+    }
+
+    #[test]
+    fn attributes_come_back_as_they_went() {
+        for attributes in [
+            Attributes {
+                expires_at: None,
+                priority: None,
+                uncounted_bytes: None,
+            },
+            Attributes {
+                expires_at: Some(Timestamp(EPOCH_2020_MS + 77)),
+                priority: Some(0),
+                uncounted_bytes: Some(0),
+            },
+            Attributes {
+                expires_at: Some(Timestamp(1_900_000_000_000)),
+                priority: Some(254),
+                uncounted_bytes: Some(65_534),
+            },
+        ] {
+            assert_eq!(Attributes::unpack(attributes.pack()), attributes);
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Restores one node's data directory from a backup archive, and verifies it.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+
+use cluster::UniqueId;
+use sha2::{Digest, Sha256};
+use storage::DURABLE_ENTRIES;
+
+use super::check::{DataReport, check_data};
+use crate::base::data_dir::{self, IDENTITY, PEERS, RESTORED, RESTORING};
+use crate::format::backup_archive::{self, Description};
+use crate::replication::membership::identity;
+
+const DESCRIPTION_BYTES_MAX: u64 = 1 << 20;
+
+/// What a restored node becomes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RestoreAs {
+    /// The standalone node of the backup.
+    Standalone,
+    /// This member of the cluster that the backup was made of. It votes once it has caught up.
+    Member(u64),
+    /// This node of a cluster that is restored as a whole. Its id is derived from the backup and
+    /// the label, so all nodes that are restored with the same label find each other.
+    NewCluster {
+        /// The node's number.
+        node: u64,
+        /// Distinguishes clusters that are restored from one backup.
+        label: String,
+    },
+}
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// A restore never overwrites data.
+    #[error(
+        "the data directory already contains `{0}`; stop the node and move the directory aside"
+    )]
+    NotEmpty(String),
+    /// The input is no backup, or is incomplete or damaged.
+    #[error("the backup is not usable: {0}; use another backup")]
+    Invalid(String),
+    /// The backup was made by a later release.
+    #[error("the backup was made by release {0}; restore it with that release or a later one")]
+    NewerFormat(String),
+    /// The backup is of a cluster, and the node is not configured for one.
+    #[error("the backup is of a cluster; set `cluster.node` and `cluster.nodes` first")]
+    NeedsCluster,
+    /// The backup is of a standalone node, and the node is configured for a cluster.
+    #[error(
+        "the backup is of a standalone node; restore it without the cluster settings, then run \
+         `sluicemq convert-to-cluster`"
+    )]
+    NeedsStandalone,
+    /// The node was down, or did not exist, when the backup was made.
+    #[error(
+        "the backup has no data of node {0}; start this node with an empty data directory, and it \
+         fetches the quorum queues from the others"
+    )]
+    NoSuchNode(u64),
+    /// There was no other member to catch up with.
+    #[error(
+        "the backup is of a cluster of one node; restore it with --new-cluster, or start with an \
+         empty data directory if other nodes have joined since"
+    )]
+    OnlyMember,
+    /// The data directory cannot be written.
+    #[error("cannot write {}: {source}; fix the cause and run the restore again", path.display())]
+    Write {
+        /// The file or directory.
+        path: PathBuf,
+        /// What the system reported.
+        source: io::Error,
+    },
+}
+
+/// Unpacks a node's files into a data directory without data, and returns what they hold. Until it
+/// has succeeded, the node refuses to start and the restore can be repeated.
+///
+/// # Errors
+/// See [`RestoreError`].
+pub fn restore(
+    backup: impl Read,
+    dir: &Path,
+    role: &RestoreAs,
+) -> Result<DataReport, RestoreError> {
+    let mut archive = tar::Archive::new(backup);
+    let mut entries = archive.entries().map_err(invalid)?;
+    let description = read_description(entries.next().and_then(Result::ok))?;
+    let node = check_role(&description, role)?;
+    prepare_directory(dir)?;
+
+    let prefix = backup_archive::directory_of(node);
+    for entry in entries {
+        let mut entry = entry.map_err(invalid)?;
+        let path = entry.path().map_err(invalid)?.into_owned();
+        let Ok(name) = path.strip_prefix(&prefix) else {
+            continue;
+        };
+        if entry.header().entry_type().is_dir() {
+            continue;
+        }
+        if !entry.header().entry_type().is_file() || !is_data_file(name) {
+            return Err(invalid(format!("unexpected entry {path:?}")));
+        }
+        let (target, expected_bytes) = (dir.join(name), entry.size());
+        if unpack(&mut entry, &target).map_err(writing(&target))? != expected_bytes {
+            return Err(invalid("the archive is truncated"));
+        }
+    }
+    let report = verify(dir, node)?;
+    if let RestoreAs::NewCluster { label, .. } = role {
+        let id = derive_cluster_id(&description, label);
+        identity::replace_cluster_id(dir, node, id).map_err(invalid)?;
+        if description.nodes.len() + description.skipped_nodes.len() == 1 {
+            data_dir::remove(&dir.join(RESTORED)).map_err(writing(dir))?;
+        }
+    }
+    platform::sync_tree(dir).map_err(writing(dir))?;
+    data_dir::unmark(dir, RESTORING).map_err(writing(dir))?;
+    Ok(report)
+}
+
+fn read_description(entry: Option<tar::Entry<'_, impl Read>>) -> Result<Description, RestoreError> {
+    let entry =
+        entry.filter(|entry| *entry.path_bytes() == *backup_archive::DESCRIPTION_NAME.as_bytes());
+    let entry = entry.ok_or_else(|| invalid("it is not an archive of `sluicectl backup`"))?;
+    let json = entry.take(DESCRIPTION_BYTES_MAX);
+    let description: Description = serde_json::from_reader(json).map_err(invalid)?;
+    match description.format > backup_archive::FORMAT {
+        true => Err(RestoreError::NewerFormat(description.release)),
+        false => Ok(description),
+    }
+}
+
+/// Returns the number of the node whose files are wanted.
+fn check_role(description: &Description, role: &RestoreAs) -> Result<u64, RestoreError> {
+    let is_standalone = description.nodes == [0];
+    let is_only_member = description.nodes.len() + description.skipped_nodes.len() == 1;
+    match *role {
+        RestoreAs::Standalone if is_standalone => Ok(0),
+        RestoreAs::Standalone => Err(RestoreError::NeedsCluster),
+        _ if is_standalone => Err(RestoreError::NeedsStandalone),
+        RestoreAs::Member(node) | RestoreAs::NewCluster { node, .. }
+            if !description.nodes.contains(&node) =>
+        {
+            Err(RestoreError::NoSuchNode(node))
+        }
+        RestoreAs::Member(_) if is_only_member => Err(RestoreError::OnlyMember),
+        RestoreAs::Member(node) | RestoreAs::NewCluster { node, .. } => Ok(node),
+    }
+}
+
+fn restored_entries() -> impl Iterator<Item = &'static str> {
+    DURABLE_ENTRIES
+        .into_iter()
+        .chain([IDENTITY, PEERS, RESTORED])
+}
+
+/// Marks the directory as incomplete, and removes what an earlier attempt left.
+fn prepare_directory(dir: &Path) -> Result<(), RestoreError> {
+    let is_retry = dir.join(RESTORING).exists();
+    if !is_retry && let Some(name) = restored_entries().find(|name| dir.join(name).exists()) {
+        return Err(RestoreError::NotEmpty(name.to_owned()));
+    }
+    let prepare = || {
+        fs::create_dir_all(dir)?;
+        data_dir::mark(dir, RESTORING)?;
+        restored_entries().try_for_each(|name| data_dir::remove(&dir.join(name)))
+    };
+    prepare().map_err(writing(dir))
+}
+
+/// Whether the path names one of our files, and so cannot lead out of the directory.
+fn is_data_file(name: &Path) -> bool {
+    let mut parts = name.components();
+    parts.all(|part| matches!(part, Component::Normal(_)))
+        && name.components().count() <= 2
+        && restored_entries().any(|entry| name.starts_with(entry))
+}
+
+fn unpack(content: &mut impl Read, target: &Path) -> io::Result<u64> {
+    target.parent().map_or(Ok(()), fs::create_dir_all)?;
+    io::copy(content, &mut File::create_new(target)?)
+}
+
+fn verify(dir: &Path, node: u64) -> Result<DataReport, RestoreError> {
+    let report = check_data(dir, None).map_err(invalid)?;
+    let has_markers = node == 0
+        || [IDENTITY, RESTORED]
+            .iter()
+            .all(|name| dir.join(name).exists());
+    if report.is_intact() && report.checked.has_manifest && has_markers {
+        return Ok(report);
+    }
+    let damage = report.checked.damage.first();
+    let damage = damage.map(|damage| format!("{}: {}", damage.path.display(), damage.what));
+    let problem = report.problems.into_iter().next().or(damage);
+    Err(invalid(problem.as_deref().unwrap_or("files are missing")))
+}
+
+fn derive_cluster_id(description: &Description, label: &str) -> UniqueId {
+    let digest = Sha256::digest(format!("{}/{label}", description.id));
+    let first = digest.first_chunk().expect("a digest has 32 bytes");
+    UniqueId::from_bytes(*first)
+}
+
+fn invalid(why: impl ToString) -> RestoreError {
+    RestoreError::Invalid(why.to_string())
+}
+
+fn writing(path: &Path) -> impl FnOnce(io::Error) -> RestoreError {
+    let path = path.to_path_buf();
+    move |source| RestoreError::Write { path, source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_data_files_are_unpacked() {
+        for name in ["checkpoints", "journal/1.journal", "identity.json"] {
+            assert!(is_data_file(Path::new(name)), "{name}");
+        }
+        for name in [
+            "",
+            "../x",
+            "journal/../../x",
+            "/etc/x",
+            "journal/a/b",
+            "operator.key",
+        ] {
+            assert!(!is_data_file(Path::new(name)), "{name}");
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! What a node is waiting for while it starts, for the HTTP listeners to report.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use crate::engine::Node;
+
+/// A view of a node that `Broker::open_observed` has not returned yet. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Startup(Arc<OnceLock<Weak<Node>>>);
+
+impl Startup {
+    pub(crate) fn recovered(&self, node: &Arc<Node>) {
+        self.0.get_or_init(|| Arc::downgrade(node));
+    }
+
+    /// Says in one line what the node is waiting for.
+    pub fn describe(&self) -> String {
+        let node = self.0.get().and_then(Weak::upgrade);
+        let Some(replication) = node.as_ref().and_then(|node| node.replication.as_ref()) else {
+            return "the node is starting: it is recovering its data".to_owned();
+        };
+        let missing = replication.unreachable_nodes().into_iter();
+        let missing: Vec<String> = missing.map(|node| format!("node {}", node.0)).collect();
+        match missing.is_empty() {
+            true => "the node is starting: it is catching up with its cluster".to_owned(),
+            false => format!(
+                "the node is starting: it is waiting for a majority of its cluster and is not \
+                 connected to {}; see its log for the reason",
+                missing.join(", ")
+            ),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Reads the metadata and the states of queues from a data directory that no broker uses.
+//!
+//! Nothing in the directory is changed, and reading continues past whatever is damaged.
+
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::sync::Weak;
+
+use broker_core::metadata::QueueId;
+use broker_core::settings::QueueKind;
+use storage::{Checked, FileId, Found, StorageError, StoreId, StreamId};
+
+use super::flush::METADATA_STREAM;
+use crate::base::data_dir::IDENTITY;
+use crate::format::batch::{Command, Commands};
+use crate::format::checkpoint::Checkpoint;
+use crate::format::journal_index::METADATA_STORE;
+use crate::metadata::MetadataStore;
+use crate::options::BrokerOptions;
+use crate::replication::stream_of_control;
+
+/// What must be known of everything before a message can be told dead or alive.
+pub(crate) struct StoredState {
+    pub(crate) metadata: MetadataStore,
+    pub(crate) metadata_readable: bool,
+    /// Whether a member of a cluster wrote the directory.
+    pub(crate) is_clustered: bool,
+    /// The last known voters of each replica group, by its control stream.
+    voters: HashMap<StreamId, Vec<u64>>,
+    /// The index of the last change of the metadata, and whether one before it was skipped.
+    metadata_index: u64,
+    has_metadata_gap: bool,
+    /// The highest number of a queue that the journal has a message for.
+    last_target: Option<u64>,
+    pub(crate) unreadable_states: Vec<StoreId>,
+    pub(crate) states: HashMap<u64, (u64, Checkpoint)>,
+    pub(crate) forgotten: HashSet<(u64, u64)>,
+}
+
+impl StoredState {
+    fn new(dir: &Path) -> Self {
+        // An interrupted conversion leaves an identity beside standalone checkpoints.
+        let has_checkpoints = dir.join("checkpoints").exists();
+        Self {
+            metadata: MetadataStore::new(
+                BrokerOptions::new(dir).fresh_metadata(),
+                Weak::new(),
+                None,
+            ),
+            metadata_readable: true,
+            is_clustered: dir.join(IDENTITY).exists() && !has_checkpoints,
+            voters: HashMap::new(),
+            metadata_index: 0,
+            has_metadata_gap: false,
+            last_target: None,
+            unreadable_states: Vec::new(),
+            states: HashMap::new(),
+            forgotten: HashSet::new(),
+        }
+    }
+
+    /// Reads the states, and the journal up to this file or to its end.
+    pub(crate) fn read(
+        dir: &Path,
+        last_journal_file: Option<FileId>,
+    ) -> Result<(Self, Checked), StorageError> {
+        let mut known = Self::new(dir);
+        let checked =
+            storage::check_without_items(dir, last_journal_file, |found| known.learn(&found))?;
+        known.metadata_readable &= checked.has_states();
+        Ok((known, checked))
+    }
+
+    /// Whether some replica group has no copy on another node.
+    pub(crate) fn is_only_voter_of_a_group(&self, node: u64) -> bool {
+        self.voters.values().any(|voters| *voters == [node])
+    }
+
+    /// Whether the directory belongs to a cluster of one node.
+    pub(crate) fn is_only_member(&self) -> bool {
+        let voters = self.voters.get(&cluster::control_stream(METADATA_STREAM));
+        voters.is_some_and(|voters| voters.len() == 1)
+    }
+
+    /// Whether the journal may depend on declarations that it does not hold.
+    pub(crate) fn lacks_declarations(&self) -> bool {
+        let next = self.metadata.read().next_queue().0;
+        self.has_metadata_gap || self.last_target.is_some_and(|queue| queue >= next)
+    }
+
+    /// The stores of queues that the metadata never had. A member of a cluster may still learn of
+    /// them, so it has none.
+    pub(crate) fn unknown_stores(&self, checked: &Checked) -> Vec<StoreId> {
+        if self.is_clustered {
+            return Vec::new();
+        }
+        let next = self.metadata.read().next_queue().0;
+        let mut stores = checked.segment_stores.clone();
+        stores.extend(self.states.keys().copied().map(StoreId));
+        stores.into_iter().filter(|store| store.0 >= next).collect()
+    }
+
+    fn learn(&mut self, found: &Found) {
+        match found {
+            Found::State(store, state) if *store == METADATA_STORE => {
+                self.metadata_readable &= self.metadata.restore(&state.blob).is_ok();
+                self.metadata_index = state.covered;
+            }
+            Found::State(store, state) if stream_of_control(*store).is_some() => {
+                self.is_clustered = true;
+                let stream = stream_of_control(*store).map(cluster::control_stream);
+                self.voters
+                    .extend(stream.zip(cluster::voters_in_state(&state.blob)));
+            }
+            Found::State(store, state) => match Checkpoint::read(&state.blob) {
+                Some(read) => {
+                    self.states.insert(store.0, (state.covered, read));
+                }
+                None => self.unreadable_states.push(*store),
+            },
+            // The control stream of a replica group.
+            Found::Record {
+                stream, payload, ..
+            } if stream.0 >= 1 << 30 => {
+                self.is_clustered = true;
+                let voters = cluster::voters_in_record(payload);
+                self.voters.extend(voters.map(|voters| (*stream, voters)));
+            }
+            Found::Record {
+                stream,
+                index,
+                payload,
+            } if *stream == METADATA_STREAM => {
+                self.has_metadata_gap |= *index > self.metadata_index + 1;
+                self.metadata_index = self.metadata_index.max(*index);
+                if !self.metadata.covers(*index) {
+                    self.metadata.apply_entry(*index, payload, |_, _, _| {});
+                }
+            }
+            Found::Record { payload, .. } => {
+                for command in Commands::of(payload).into_iter().flatten().flatten() {
+                    match command {
+                        Command::Forget { queue, entries } => {
+                            self.forgotten
+                                .extend(entries.iter().map(|entry| (queue, entry)));
+                        }
+                        Command::Publish { targets, .. } => {
+                            self.last_target = self.last_target.max(targets.iter().max());
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            Found::Item { .. } => {}
+        }
+    }
+
+    /// `vhost/name` and kind; `None` when the queue was deleted.
+    pub(crate) fn queue(&self, queue: u64) -> Option<(Option<String>, QueueKind)> {
+        let metadata = self.metadata.read();
+        match metadata.queue_by_id(QueueId(queue)) {
+            Some(record) => {
+                let name = format!("{}/{}", record.vhost.as_str(), record.name.as_str());
+                Some((Some(name), record.kind))
+            }
+            // Without metadata nobody knows what was deleted: better too much than too little.
+            None if !self.metadata_readable || metadata.next_queue().0 <= queue => {
+                Some((None, QueueKind::Quorum))
+            }
+            None => None,
+        }
+    }
+}

@@ -1,0 +1,426 @@
+//! The metadata of the node: one value, changed by committed entries of the metadata group only.
+//!
+//! A change is proposed as bytes, applied when it is durable, and its outcome goes back to whoever
+//! asked. Readers take a short lock and never hold it across an await.
+
+mod json;
+mod proposal;
+mod revision;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
+use broker_core::{Refusal, UserName, pattern, storable};
+use bytes::Bytes;
+use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use self::proposal::{Asking, Fate};
+use crate::base::error::OpenError;
+use crate::engine::Node;
+use crate::format::journal_index::METADATA_STORE;
+use crate::lifecycle::flush::METADATA_STREAM;
+
+/// What became of a change, and the index of the entry that it was applied with; 0 when it was not.
+pub(crate) type Answered = (u64, Result<Outcome, Refusal>);
+
+/// Whoever asked for a change and waits for its outcome.
+type Answer = oneshot::Sender<Answered>;
+
+/// Who waits for a change.
+pub(crate) enum Waiting {
+    /// Told when the entry is applied as this node's own.
+    Here(Answer),
+    /// Told when this node applies the change with this number, whoever proposed it.
+    Ticket(u64),
+}
+
+/// Set in the length of a change that says which node asked for it.
+///
+/// ```text
+/// entry  = change*
+/// change = length u32 · JSON
+///        | length u32 with the highest bit · node u64 · ticket u64 · JSON
+/// ```
+const ASKED: u32 = 1 << 31;
+
+pub(crate) struct MetadataStore {
+    state: RwLock<State>,
+    /// Held while an entry is applied, which may be several changes: half of one is never saved.
+    applying: Mutex<()>,
+    /// Copy of `Metadata::version`, so that caches can be checked without the lock.
+    version: AtomicU64,
+    staging: OnceLock<Arc<Staging<Waiting>>>,
+    /// If there are other nodes.
+    asking: Option<Arc<Asking>>,
+    node: Weak<Node>,
+}
+
+struct State {
+    metadata: Metadata,
+    /// Index of the last entry that is in `metadata`.
+    applied: u64,
+}
+
+/// The stored form of the whole. Grows by fields with defaults.
+#[derive(Serialize)]
+struct SnapshotRef<'a> {
+    format: u32,
+    applied: u64,
+    metadata: &'a Metadata,
+}
+
+#[derive(Deserialize)]
+struct Snapshot {
+    format: u32,
+    applied: u64,
+    metadata: Metadata,
+}
+
+const SNAPSHOT_FORMAT: u32 = 1;
+
+impl MetadataStore {
+    pub(crate) fn new(metadata: Metadata, node: Weak<Node>, asker: Option<u64>) -> Self {
+        pattern::on_step_limit(log_step_limit);
+        let version = AtomicU64::new(metadata.version());
+        Self {
+            state: RwLock::new(State {
+                metadata,
+                applied: 0,
+            }),
+            applying: Mutex::default(),
+            version,
+            staging: OnceLock::new(),
+            asking: asker.map(|node| Arc::new(Asking::new(node))),
+            node,
+        }
+    }
+
+    /// Goes on from a checkpoint.
+    pub(crate) fn restore(&self, blob: &[u8]) -> Result<(), OpenError> {
+        let snapshot: Snapshot = json::read_checkpoint(blob).map_err(OpenError::metadata)?;
+        if snapshot.format != SNAPSHOT_FORMAT {
+            return Err(OpenError::MetadataFormat {
+                found: snapshot.format,
+            });
+        }
+        let mut state = self.state.write();
+        state.metadata = snapshot.metadata;
+        state.applied = snapshot.applied;
+        self.version
+            .store(state.metadata.version(), Ordering::Release);
+        Ok(())
+    }
+
+    pub(crate) fn open(&self, staging: Arc<Staging<Waiting>>) {
+        let opened = self.staging.set(staging);
+        debug_assert!(opened.is_ok(), "the metadata group is opened once");
+    }
+
+    pub(crate) fn read(&self) -> MappedRwLockReadGuard<'_, Metadata> {
+        RwLockReadGuard::map(self.state.read(), |state| &state.metadata)
+    }
+
+    /// Changes whenever the metadata does.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// Refuses a change that adds a pattern which is too large or too slow. The patterns are tried
+    /// on a blocking thread and without the lock, so that no other client waits.
+    pub(crate) async fn check_patterns(&self, change: &MetadataChange) -> Result<(), Refusal> {
+        let patterns = self.read().new_patterns(change);
+        if patterns.is_empty() {
+            return Ok(());
+        }
+        let checked = tokio::task::spawn_blocking(move || patterns.check()).await;
+        checked.map_err(|error| Refusal::Broken {
+            what: format!("failed to check the patterns of a change: {error}").into(),
+        })?
+    }
+
+    /// Proposes a change; the answer comes when it is durable and applied.
+    pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<Answered> {
+        self.propose_as(change, None)
+    }
+
+    /// Proposes a change that `author` asked for.
+    pub(crate) fn propose_as(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> oneshot::Receiver<Answered> {
+        let (answer, receiver) = oneshot::channel();
+        if let Err(refusal) = storable::check_change(change) {
+            // The receiver is still alive, so this cannot fail.
+            let _ = answer.send((0, Err(refusal)));
+            return receiver;
+        }
+        let Some(staging) = self.staging.get() else {
+            return receiver;
+        };
+        let is_upgraded = || self.node.upgrade().is_some_and(|node| node.is_upgraded());
+        let revision = revision::of(change, is_upgraded);
+        match json::write_change(change, author, revision) {
+            Ok(bytes) if let Some(asking) = &self.asking => {
+                if let Some(node) = self.node.upgrade() {
+                    asking.ask(&node, staging, (change, bytes), answer);
+                }
+            }
+            Ok(bytes) => staging.stage(true, Some(Waiting::Here(answer)), |batch| {
+                batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+                batch.extend_from_slice(&bytes);
+            }),
+            Err(error) => tracing::error!(%error, "failed to encode a metadata change"),
+        }
+        receiver
+    }
+
+    /// The state came from another member. What this node asked for may be in it and is never applied here.
+    pub(crate) fn ask_again(&self) {
+        self.asking.iter().for_each(|asking| asking.skipped());
+    }
+
+    /// Tells whoever waits for a change, if this node asked for it.
+    fn tell(&self, (node, ticket): Asker, answered: Answered) {
+        if let Some(asking) = self.asking.as_ref().filter(|asking| asking.node == node) {
+            asking.tell(ticket, Fate::Applied(answered));
+        }
+    }
+
+    /// Applies one entry: each change of the batch, with its outcome.
+    pub(crate) fn apply_entry(
+        &self,
+        index: u64,
+        payload: &[u8],
+        mut each: impl FnMut(&MetadataChange, Result<Outcome, Refusal>, Option<Asker>),
+    ) {
+        let _whole = self.applying.lock();
+        let mut rest = payload;
+        while let Some((asked, bytes, after)) = next_change(rest) {
+            rest = after;
+
+            match json::read_change(bytes) {
+                Ok(change) => {
+                    let outcome = self.apply_change(index, &change, bytes);
+                    each(&change, outcome, asked);
+                }
+                Err(error) => {
+                    tracing::error!(index, %error, "failed to decode a metadata change");
+                    let what = format!(
+                        "the metadata change cannot be decoded and was not applied: {error}"
+                    );
+                    each(
+                        &MetadataChange::DropTransient { node: None },
+                        Err(Refusal::Broken { what: what.into() }),
+                        asked,
+                    );
+                }
+            }
+        }
+        if !rest.is_empty() {
+            tracing::error!(index, "failed to decode a metadata change: it is truncated");
+        }
+    }
+
+    fn apply_change(
+        &self,
+        index: u64,
+        change: &MetadataChange,
+        json: &[u8],
+    ) -> Result<Outcome, Refusal> {
+        let author = json::read_author(json, change);
+        let mut state = self.state.write();
+        let outcome = revision::check(&state.metadata, change, json)
+            .and_then(|()| state.metadata.apply_as(change, author.as_ref()));
+        state.applied = state.applied.max(index);
+        self.version
+            .store(state.metadata.version(), Ordering::Release);
+        outcome
+    }
+
+    /// Whether the entry is in the checkpoint already.
+    pub(crate) fn covers(&self, index: u64) -> bool {
+        index <= self.state.read().applied
+    }
+
+    pub(crate) fn checkpoint(&self, out: &mut Vec<u8>) -> Option<u64> {
+        let _whole = self.applying.lock();
+        let state = self.state.read();
+        let snapshot = SnapshotRef {
+            format: SNAPSHOT_FORMAT,
+            applied: state.applied,
+            metadata: &state.metadata,
+        };
+        match serde_json::to_writer(out, &snapshot) {
+            Ok(()) => Some(state.applied),
+            Err(error) => {
+                tracing::error!(%error, "failed to encode the metadata checkpoint");
+                None
+            }
+        }
+    }
+}
+
+fn log_step_limit(text: &str, name: &str) {
+    tracing::warn!(
+        pattern = ?text,
+        name = ?name,
+        steps = pattern::BACKTRACK_STEPS_MAX,
+        "a policy or permission pattern reached the step limit and was treated as not matching; \
+         simplify the pattern (logged once per pattern)"
+    );
+}
+
+/// Who asked for a change, and its ticket.
+type Asker = (u64, u64);
+
+/// The next change of an entry, and what follows it.
+fn next_change(entry: &[u8]) -> Option<(Option<Asker>, &[u8], &[u8])> {
+    let (len, mut rest) = entry.split_first_chunk::<4>()?;
+    let len = u32::from_le_bytes(*len);
+    let mut asker = None;
+    if len & ASKED != 0 {
+        let (node, after) = rest.split_first_chunk::<8>()?;
+        let (ticket, after) = after.split_first_chunk::<8>()?;
+        asker = Some((u64::from_le_bytes(*node), u64::from_le_bytes(*ticket)));
+        rest = after;
+    }
+    let (bytes, rest) = rest.split_at_checked((len & !ASKED) as usize)?;
+    Some((asker, bytes, rest))
+}
+
+/// The nodes that asked for the changes of an entry.
+fn askers(entry: &[u8]) -> BTreeSet<u64> {
+    let mut askers = BTreeSet::new();
+    let mut rest = entry;
+    while let Some((written, _, after)) = next_change(rest) {
+        rest = after;
+        askers.extend(written.map(|(node, _)| node));
+    }
+    askers
+}
+
+fn stage_asked(staging: &Staging<Waiting>, node: u64, ticket: u64, change: &[u8]) {
+    staging.stage(true, Some(Waiting::Ticket(ticket)), |batch| {
+        batch.extend_from_slice(&(change.len() as u32 | ASKED).to_le_bytes());
+        batch.extend_from_slice(&node.to_le_bytes());
+        batch.extend_from_slice(&ticket.to_le_bytes());
+        batch.extend_from_slice(change);
+    });
+}
+
+/// The machine of the metadata group.
+pub(crate) struct MetadataMachine {
+    node: Weak<Node>,
+}
+
+impl MetadataMachine {
+    pub(crate) fn new(node: Weak<Node>) -> Self {
+        Self { node }
+    }
+
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+        self.node.upgrade()
+    }
+}
+
+/// After a start a replicated log is applied again while the queues are at work. A limit or a time to live that was
+/// lifted long ago must not come over them once more.
+fn save_now(node: &Node) {
+    let mut blob = Vec::new();
+    if let Some(index) = node.metadata.checkpoint(&mut blob)
+        && let Err(error) = node
+            .storage
+            .checkpoints()
+            .put(&[(METADATA_STORE, index, &blob)])
+    {
+        node.fail(&error.to_string());
+    }
+}
+
+impl StateMachine for MetadataMachine {
+    type Context = Waiting;
+
+    fn apply(&self, entry: CommittedEntry, waiting: Vec<Waiting>) -> Bytes {
+        let Some(node) = self.node.upgrade() else {
+            return Bytes::new();
+        };
+        node.files
+            .note_store(entry.at, METADATA_STREAM, entry.index, METADATA_STORE);
+        // The checkpoint may be ahead of the log that is applied again.
+        if node.replication.is_some() && node.metadata.covers(entry.index) {
+            return Bytes::new();
+        }
+        let mut waiting = waiting.into_iter();
+        let mut reconfigures = false;
+        node.metadata
+            .apply_entry(entry.index, &entry.payload, |_, outcome, asked| {
+                if let Ok(outcome) = &outcome {
+                    node.on_events(&outcome.events);
+                    reconfigures |= outcome
+                        .events
+                        .iter()
+                        .any(|event| matches!(event, MetadataEvent::QueueReconfigured { .. }));
+                }
+                match (asked, waiting.next()) {
+                    (Some(asker), _) => node.metadata.tell(asker, (entry.index, outcome)),
+                    // Whoever asked may have hung up.
+                    (None, Some(Waiting::Here(answer))) => {
+                        drop(answer.send((entry.index, outcome)))
+                    }
+                    (None, _) => {}
+                }
+            });
+        if reconfigures && node.replication.is_some() {
+            save_now(&node);
+        }
+        node.tell_applied(askers(&entry.payload), &entry);
+        Bytes::new()
+    }
+
+    fn fail(&self, why: &str) {
+        if let Some(node) = self.node() {
+            node.fail(why);
+        }
+    }
+
+    fn abandon(&self, _payload: Bytes, waiting: Vec<Waiting>, why: Abandoned) {
+        tracing::warn!(
+            changes = waiting.len(),
+            ?why,
+            "abandoned pending metadata changes: the metadata group did not confirm their commit"
+        );
+        if let Some(node) = self.node.upgrade()
+            && let Some(asking) = &node.metadata.asking
+        {
+            let tickets = waiting.iter().filter_map(|waiting| match waiting {
+                Waiting::Ticket(ticket) => Some(*ticket),
+                Waiting::Here(_) => None,
+            });
+            tickets.for_each(|ticket| asking.tell(ticket, Fate::GivenUp));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_cannot_be_read_is_reported_as_failed() {
+        let value = format!("{}{}", "[".repeat(127), "]".repeat(127));
+        let change = format!(r#"{{"change":"set_global_parameter","name":"p","value":{value}}}"#);
+        let mut entry = (change.len() as u32).to_le_bytes().to_vec();
+        entry.extend_from_slice(change.as_bytes());
+        let store = MetadataStore::new(Metadata::default(), Weak::new(), None);
+        let mut failed = Vec::new();
+        store.apply_entry(1, &entry, |_, outcome, _| failed.push(outcome.is_err()));
+        assert_eq!(failed, [true]);
+        assert_eq!(store.read().global_parameters().count(), 0);
+    }
+}

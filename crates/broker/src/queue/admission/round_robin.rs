@@ -1,0 +1,277 @@
+//! Whose waiting message enters a queue next.
+//!
+//! The node that leads a queue gives each blocked channel one turn a round, wherever the channel
+//! is. Any other node admits only what the leader has granted. `remote_lines` has the protocol.
+
+use std::sync::Arc;
+
+use broker_core::flow::{Admit, allowance};
+use broker_core::queue::HolderId;
+use broker_core::{Millis, Timestamp};
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Gate, GateState};
+use crate::base::clock;
+use crate::client::channel_state::Holder;
+use crate::engine::Node;
+use crate::queue::Queue;
+use crate::queue::parked::Parked;
+use crate::queue::remote_wait_list::{Grant, REPORTED_MAX, RemoteLines, Report};
+
+/// How long new messages line up after the leader has said that channels are waiting.
+const CONTENTION_LIFETIME: Millis = Millis(500);
+
+/// How long an admitted message is expected to take to its queue, at most.
+const TRANSIT_MAX: Millis = Millis(1_000);
+
+/// What a gate knows about other nodes' claims on its queue's capacity.
+#[derive(Default)]
+pub(super) struct Turns {
+    // On the leader.
+    pub(super) remote: RemoteLines,
+    is_remote_round: bool,
+    turns_left_in_round: usize,
+    // On any other node.
+    last_ticket: u64,
+    /// Grants that have not been used up, by channel.
+    granted: FxHashMap<HolderId, u64>,
+    /// Channels whose waiting messages have changed since their last report.
+    unreported: FxHashSet<HolderId>,
+    contended_until: Timestamp,
+    /// Until then, messages that were admitted without a grant may be on their way to the leader.
+    unannounced_until: Timestamp,
+}
+
+/// What one look at a gate has released, and what other nodes must hear of it.
+#[derive(Default)]
+pub(super) struct Released {
+    pub(super) messages: Vec<Parked>,
+    /// With the node of each channel.
+    pub(super) grants: Vec<(u64, Grant)>,
+    pub(super) reports: Vec<Report>,
+}
+
+/// The state of a queue as its leader tells it with each grant. Part of the link protocol.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct LeaderState {
+    /// Channels are waiting for capacity, so new messages must line up.
+    is_contended: bool,
+    /// Channels without waiting messages are no longer blocked.
+    is_open: bool,
+}
+
+impl Turns {
+    /// Numbers a message that begins to wait.
+    pub(super) fn issue_ticket(&mut self, channel: HolderId, waiting: usize) -> u64 {
+        if waiting < REPORTED_MAX {
+            self.unreported.insert(channel);
+        }
+        self.last_ticket += 1;
+        self.last_ticket
+    }
+
+    /// A message was admitted without waiting.
+    pub(super) fn note_admitted(&mut self, now: Timestamp) {
+        self.unannounced_until = now + TRANSIT_MAX;
+    }
+
+    /// Whether channels of other nodes are waiting for capacity.
+    pub(super) fn is_contended(&self, now: Timestamp) -> bool {
+        self.remote.waiting_channels() > 0 || now < self.contended_until
+    }
+}
+
+impl GateState {
+    /// Gives each channel's first message its turn, as long as there is capacity.
+    pub(super) fn take_round_robin(
+        &mut self,
+        node: &Node,
+        queue: &Queue,
+        now: Timestamp,
+        released: &mut Released,
+    ) {
+        let mut batch_bytes = 0;
+        while released.messages.len() + released.grants.len() < BATCH_MESSAGES_MAX
+            && batch_bytes < BATCH_BYTES_MAX
+        {
+            if self.is_turn_of_remote_channel() {
+                let next_bytes = self.turns.remote.next_bytes();
+                if !next_bytes.is_some_and(|bytes| self.has_capacity_for(bytes.into())) {
+                    return;
+                }
+                released.grants.extend(self.turns.remote.grant_next(now));
+            } else {
+                let Some(load) = self.lines.next().map(Parked::load) else {
+                    return;
+                };
+                if !self.has_capacity_for(load.bytes) || !self.has_memory(node, queue, load) {
+                    return;
+                }
+                released.messages.extend(self.lines.take_next());
+                batch_bytes += load.bytes;
+                self.depart(now, load);
+            }
+            self.turns.turns_left_in_round = self.turns.turns_left_in_round.saturating_sub(1);
+        }
+    }
+
+    /// A round of all local channels alternates with a round of all remote ones.
+    fn is_turn_of_remote_channel(&mut self) -> bool {
+        let local = self.lines.waiting_channels();
+        let turns = &mut self.turns;
+        let remote = turns.remote.waiting_channels();
+        let channels = |is_remote| if is_remote { remote } else { local };
+        if turns.turns_left_in_round == 0 || channels(turns.is_remote_round) == 0 {
+            turns.is_remote_round = remote > 0 && (local == 0 || !turns.is_remote_round);
+            turns.turns_left_in_round = channels(turns.is_remote_round);
+        }
+        turns.is_remote_round
+    }
+
+    fn has_capacity_for(&self, next_bytes: u64) -> bool {
+        let (bytes, messages) = self.size();
+        let admit = Admit {
+            bytes,
+            messages,
+            next_bytes,
+        };
+        allowance(self.fullness.limits(), &self.fullness, admit)
+    }
+
+    /// Takes the messages that the leader has granted. This node's own view of the queue's size
+    /// lags behind the leader's, so it is not consulted.
+    pub(super) fn take_granted(
+        &mut self,
+        node: &Node,
+        queue: &Queue,
+        now: Timestamp,
+        released: &mut Released,
+    ) {
+        let mut batch_bytes = 0;
+        while let Some((&channel, &up_to_ticket)) = self.turns.granted.iter().next() {
+            let head = self.lines.parked_of(channel).next();
+            let Some(load) = head
+                .filter(|head| head.ticket <= up_to_ticket)
+                .map(Parked::load)
+            else {
+                self.turns.granted.remove(&channel);
+                self.turns.unreported.insert(channel);
+                continue;
+            };
+            if batch_bytes >= BATCH_BYTES_MAX || !self.has_memory(node, queue, load) {
+                return;
+            }
+            released.messages.extend(self.lines.take_head_of(channel));
+            batch_bytes += load.bytes;
+            self.depart(now, load);
+        }
+    }
+
+    /// Whether reports were waiting for messages in transit, which have now arrived.
+    pub(super) fn has_delayed_reports(&self) -> bool {
+        !self.turns.unreported.is_empty() && self.known.under_way().messages == 0
+    }
+
+    /// Returns the reports that are due. A channel with an unused grant is not reported, so that it
+    /// gets no further capacity while this node cannot publish.
+    pub(super) fn take_reports(&mut self, now: Timestamp) -> Vec<Report> {
+        // A report that overtook such messages would be granted the capacity that they will take.
+        if self.known.under_way().messages == 0 {
+            self.turns.unannounced_until = Timestamp::default();
+        }
+        if now < self.turns.unannounced_until {
+            return Vec::new();
+        }
+        let Turns {
+            granted,
+            unreported,
+            ..
+        } = &mut self.turns;
+        let due = unreported.drain().filter(|id| !granted.contains_key(id));
+        let reports = due.map(|channel| {
+            let first = self.lines.parked_of(channel).take(REPORTED_MAX);
+            Report {
+                channel: channel.0,
+                messages: first.map(|parked| (parked.ticket, parked.bytes)).collect(),
+            }
+        });
+        reports.collect()
+    }
+
+    /// This node decides by itself, as the leader or because the leader cannot be asked.
+    pub(super) fn forget_leader(&mut self) {
+        self.turns.granted.clear();
+        self.turns.unreported.clear();
+    }
+
+    /// Reports expire, and a new leader has heard none, so all of them are repeated.
+    pub(super) fn repeat_reports(&mut self) {
+        let blocked = self.lines.iter().map(|line| line.holder.id);
+        self.turns.unreported.extend(blocked);
+    }
+
+    fn leader_state(&self, node: &Node) -> LeaderState {
+        LeaderState {
+            is_contended: self.lines.any_parked() || self.turns.remote.waiting_channels() > 0,
+            is_open: self.holds_nobody(node),
+        }
+    }
+}
+
+impl Gate {
+    pub(crate) fn leader_state(&self, node: &Node) -> LeaderState {
+        self.state().leader_state(node)
+    }
+}
+
+impl Queue {
+    /// Another node reports its channels that this queue blocks.
+    pub(crate) fn on_blocked_channels(
+        self: &Arc<Self>,
+        node: &Node,
+        from: u64,
+        reports: Vec<Report>,
+    ) {
+        let now = clock::now();
+        let has_idle_channel = reports.iter().any(|report| report.messages.is_empty());
+        let mut state = self.gate.state();
+        let remote = &mut state.turns.remote;
+        let unseen = reports
+            .into_iter()
+            .filter_map(|report| remote.report(from, report, now));
+        let unseen: Vec<Grant> = unseen.collect();
+        let leader = state.leader_state(node);
+        self.gate.set_flags(&state);
+        drop(state);
+        node.flow.watch(self.id);
+        if !unseen.is_empty() || has_idle_channel && leader.is_open {
+            node.send_grants(self.id, from, unseen, leader);
+        }
+        self.let_in(node);
+    }
+
+    /// The leader grants capacity to channels of this node.
+    pub(crate) fn on_grants(self: &Arc<Self>, node: &Node, grants: &[Grant], leader: LeaderState) {
+        let mut state = self.gate.state();
+        for grant in grants {
+            let granted = state
+                .turns
+                .granted
+                .entry(HolderId(grant.channel))
+                .or_default();
+            *granted = grant.up_to_ticket.max(*granted);
+        }
+        state.turns.contended_until = match leader.is_contended {
+            true => clock::now() + CONTENTION_LIFETIME,
+            false => Timestamp::default(),
+        };
+        drop(state);
+        self.let_in(node);
+        let mut state = self.gate.state();
+        if leader.is_open && !state.lacks_memory() && !node.flow.alarms.any() {
+            let let_go = |holder: &Arc<Holder>| holder.let_go(node, self.id);
+            state.lines.let_go_idle(let_go);
+            self.gate.set_flags(&state);
+        }
+    }
+}

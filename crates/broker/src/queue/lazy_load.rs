@@ -1,0 +1,306 @@
+//! What a queue has in its segments and its machine does not know yet: taken in when somebody needs the
+//! queue, so that a start looks only at the queues that the journal has something of.
+//!
+//! Knows the order: what was flushed earlier has lower ids, except where it was paged out ahead of
+//! its journal file. So items enter by id, before whatever the journal brings next.
+//!
+//! The log of a replicated queue is applied again only when a leader says so, perhaps long after all segments were
+//! taken in, and can add nothing in front of them. So whoever writes to such a queue's segments leaves no live message
+//! out that is older than the one written.
+
+use std::ops::DerefMut;
+use std::sync::{Arc, Weak};
+
+use broker_core::queue::{Entry, EntryId};
+use parking_lot::{Mutex, MutexGuard};
+use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
+
+use super::{Lane, Queue, QueueState};
+use crate::engine::Node;
+use crate::engine::apply::first_id_after;
+use crate::format::checkpoint::{Checkpoint, Ledger};
+use crate::format::message_ref::{Content, stored_at_rest};
+use crate::lifecycle::flush::Attributes;
+
+/// The state of a queue behind its lock. Whoever takes it finds everything in it.
+pub(crate) struct StateLock(Mutex<QueueState>);
+
+impl StateLock {
+    pub(super) fn new(state: QueueState) -> Self {
+        Self(Mutex::new(state))
+    }
+
+    /// Takes the lock; the first one after the start waits until the queue's segments are read.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, QueueState> {
+        let mut state = self.0.lock();
+        if state.cold.is_some() {
+            warm(&mut state);
+        }
+        state
+    }
+
+    /// Takes the lock of a queue that is being recovered, and perhaps not needed.
+    pub(crate) fn lock_cold(&self) -> impl DerefMut<Target = QueueState> + '_ {
+        self.0.lock()
+    }
+}
+
+/// Takes in everything. What cannot be read stops the node: nothing is thrown away silently.
+#[cold]
+fn warm(state: &mut QueueState) {
+    let failing = state.cold.as_ref().and_then(|cold| cold.node.upgrade());
+    if let Err(error) = state.take_in(u64::MAX) {
+        tracing::error!(%error, "failed to read the segment files of a queue");
+        if let Some(node) = &failing {
+            node.fail(&error.to_string());
+        }
+    }
+    let lane = state.cold.take().map(|cold| cold.lane);
+    // What a follower decided would be one rule too many; it does this when it begins to lead.
+    let leads = failing
+        .zip(lane)
+        .is_some_and(|(node, lane)| node.leads(lane));
+    if leads {
+        state.return_handed_out();
+    }
+}
+
+pub(crate) struct Cold {
+    node: Weak<Node>,
+    store: StoreId,
+    lane: Lane,
+    segments: Arc<SegmentStore>,
+    /// Everything below is dead.
+    floor: u64,
+    /// What was read, in order of ids, and how much of it was taken in.
+    items: Vec<RecoveredItem>,
+    taken: usize,
+    /// Memory that segments are read into.
+    table: Vec<u8>,
+    /// Segments that are not read yet, in groups whose ids do not overlap, the newest first; none before
+    /// they were looked at.
+    groups: Option<Vec<Vec<SegmentSpan>>>,
+}
+
+impl QueueState {
+    /// Makes the queue cold: its segments and checkpoint are taken in later.
+    pub(crate) fn cool(&mut self, node: &Node, queue: &Queue, checkpoint: Checkpoint) {
+        self.cold = Some(Box::new(Cold {
+            node: node.me.clone(),
+            store: queue.store(),
+            lane: queue.lane,
+            segments: Arc::clone(node.storage.segments()),
+            floor: checkpoint.floor,
+            items: Vec::new(),
+            taken: 0,
+            table: Vec::new(),
+            groups: None,
+        }));
+        self.ledger = Ledger::resume(checkpoint);
+    }
+
+    /// Takes in what lies in segments with ids below this one.
+    pub(crate) fn take_in(&mut self, below: u64) -> Result<(), StorageError> {
+        let Some(mut cold) = self.cold.take() else {
+            return Ok(());
+        };
+        let taken = self.take_in_from(&mut cold, below, usize::MAX);
+        self.cold = Some(cold);
+        taken.map(|_| ())
+    }
+
+    /// Takes in about a segment; answers whether there may be more.
+    pub(crate) fn take_in_some(&mut self) -> Result<bool, StorageError> {
+        let Some(mut cold) = self.cold.take() else {
+            return Ok(false);
+        };
+        let taken = self.take_in_from(&mut cold, u64::MAX, 1);
+        self.cold = Some(cold);
+        taken
+    }
+
+    /// Takes in what lies below an id, from so many groups at most; answers whether there is more.
+    fn take_in_from(
+        &mut self,
+        cold: &mut Cold,
+        below: u64,
+        groups_max: usize,
+    ) -> Result<bool, StorageError> {
+        let mut groups_taken = 0;
+        loop {
+            while let Some(items) = cold.next_alike(below, &self.ledger) {
+                match items {
+                    [item] => self.restore_stored(cold, item),
+                    items => self.restore_alike(cold, items),
+                }
+                cold.taken += items.len();
+            }
+            if cold.taken < cold.items.len() || groups_taken >= groups_max {
+                return Ok(true);
+            }
+            if !cold.read_next_group(below, &self.ledger)? {
+                return Ok(false);
+            }
+            groups_taken += 1;
+        }
+    }
+
+    /// Takes in items that wait alike.
+    fn restore_alike(&mut self, cold: &Cold, items: &[RecoveredItem]) {
+        let is_in_order = |first: &RecoveredItem| {
+            let last = self.machine.last_id();
+            last.is_none_or(|last| last.0 < first.id)
+        };
+        let Some(first) = items.first().filter(|first| is_in_order(first)) else {
+            // One by one it is found out which of them are not.
+            return items
+                .iter()
+                .for_each(|item| self.restore_stored(cold, item));
+        };
+        let priority = Attributes::unpack(first.attributes).priority;
+        let messages = items.iter().map(|item| {
+            let handle = stored_at_rest(item.location);
+            (EntryId(item.id), handle, Cold::bytes_of(item))
+        });
+        self.machine.restore_waiting(priority, true, messages);
+    }
+
+    fn restore_stored(&mut self, cold: &Cold, item: &RecoveredItem) {
+        let attributes = Attributes::unpack(item.attributes);
+        let entry = Entry {
+            id: EntryId(item.id),
+            content: Content::Stored(item.location),
+            bytes: Cold::bytes_of(item),
+            priority: attributes.priority,
+            persistent: true,
+            expires_at: attributes.expires_at,
+            delivery_count: 0,
+            acquired_count: 0,
+        };
+        if !self.machine.restore(entry) {
+            tracing::error!(store = %cold.store, entry = item.id, "skipped a stored message that is out of order in its segment file");
+            return;
+        }
+        if let Some(counted) = self.ledger.counted_of(item.id) {
+            counted.restore(&mut self.machine, EntryId(item.id));
+        }
+    }
+
+    /// What may have been delivered before the restart is redelivered.
+    pub(super) fn return_handed_out(&mut self) {
+        self.return_up_to(self.ledger.handed_out_index());
+    }
+
+    /// Messages up to this log index are redelivered.
+    pub(super) fn return_up_to(&mut self, handed_out_index: u64) {
+        if handed_out_index == 0 {
+            return;
+        }
+        let end = EntryId(first_id_after(handed_out_index));
+        let handed_out: Vec<EntryId> = self
+            .machine
+            .live_from(EntryId(0))
+            .take_while(|entry| entry.id < end)
+            .filter(|entry| entry.acquired_count == 0)
+            .map(|entry| entry.id)
+            .collect();
+        for id in handed_out {
+            self.machine.maybe_acquired(id);
+        }
+    }
+}
+
+impl Cold {
+    /// The next items with ids below this one that can be taken in together: one, or several that wait alike.
+    fn next_alike(&self, below: u64, ledger: &Ledger) -> Option<&[RecoveredItem]> {
+        let left = &self.items[self.taken..];
+        let first = left.first().filter(|first| first.id < below)?;
+        let end = ledger.next_counted(first.id).unwrap_or(u64::MAX).min(below);
+        let alike = left.iter().take_while(|item| {
+            item.id < end && Attributes::wait_alike(item.attributes, first.attributes)
+        });
+        Some(&left[..alike.count().max(1)])
+    }
+
+    /// The size of a message as its queue counts it.
+    fn bytes_of(item: &RecoveredItem) -> u32 {
+        let uncounted = Attributes::unpack(item.attributes).uncounted_bytes;
+        item.location
+            .len
+            .saturating_sub(uncounted.map_or(0, u32::from))
+    }
+
+    /// Reads the next segments, if any item in them may lie below an id; answers whether it did.
+    fn read_next_group(&mut self, below: u64, ledger: &Ledger) -> Result<bool, StorageError> {
+        let mut groups = match self.groups.take() {
+            Some(groups) => groups,
+            None => groups_of(self.segments.spans(self.store)?),
+        };
+        let begins_below = |group: &Vec<SegmentSpan>| {
+            let first = group.first();
+            first.is_some_and(|span| span.first_id < below)
+        };
+        let next = groups.pop_if(|group| begins_below(group));
+        let read = next.as_ref().map(|group| self.load_alive(group, ledger));
+        // What cannot be read stays in line, so that nothing behind it is taken for all there is.
+        if matches!(read, Some(Err(_))) {
+            groups.extend(next.clone());
+        }
+        self.groups = Some(groups);
+        let (Some(group), Some(())) = (next, read.transpose()?) else {
+            return Ok(false);
+        };
+        if let Some(node) = self.node.upgrade() {
+            node.warming.segments_taken_in(group.len() as u64);
+        }
+        Ok(true)
+    }
+
+    /// Reads the items that live by the checkpoint.
+    fn load_alive(&mut self, group: &[SegmentSpan], ledger: &Ledger) -> Result<(), StorageError> {
+        self.items.clear();
+        self.taken = 0;
+        let table = std::mem::take(&mut self.table);
+        let mut found = self.segments.items_of_spans(self.store, group, table);
+        let read = found.try_for_each(|item| {
+            self.items.push(item?);
+            Ok(())
+        });
+        self.table = found.into_table();
+        if read.is_err() {
+            self.items.clear();
+            return read;
+        }
+        self.items.sort_unstable_by_key(|item| item.id);
+        let mut dead = Vec::new();
+        let mut last = None;
+        self.items.retain(|item| {
+            // A copy that a crash left behind a finished one is dead as well.
+            let alive = item.id >= self.floor && !ledger.is_dead(item.id) && last != Some(item.id);
+            last = Some(item.id);
+            if !alive {
+                dead.push(item.location);
+            }
+            alive
+        });
+        self.segments.release(self.store, &dead);
+        Ok(())
+    }
+}
+
+/// Segments by their ids, those together that overlap: of compacted ones, and of copies that a crash left
+/// behind. The newest group and, within a group, the lowest id first.
+fn groups_of(mut spans: Vec<SegmentSpan>) -> Vec<Vec<SegmentSpan>> {
+    spans.sort_unstable_by_key(|span| span.first_id);
+    let mut groups: Vec<Vec<SegmentSpan>> = Vec::new();
+    let mut last_id = 0;
+    for span in spans {
+        match groups.last_mut().filter(|_| span.first_id <= last_id) {
+            Some(group) => group.push(span),
+            None => groups.push(vec![span]),
+        }
+        last_id = last_id.max(span.last_id);
+    }
+    groups.reverse();
+    groups
+}

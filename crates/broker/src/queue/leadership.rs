@@ -1,0 +1,129 @@
+//! A queue of a replica group changes hands: its leader steps down here, another begins there.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use broker_core::ConsumerTag;
+use broker_core::queue::{
+    Consumer, Entry, EntryId, EntryState, Pause, QueueFault, QueueMachine, ReturnCause, Settlement,
+};
+
+use super::{After, Queue, QueueState};
+use crate::base::clock;
+use crate::client::channel_state::Holder;
+use crate::engine::Node;
+use crate::format::delivery_state::Counted;
+use crate::format::message_ref::Content;
+
+impl Queue {
+    /// Another node leads: consumers and deliveries are its business. Messages stay as the log has
+    /// them.
+    pub(crate) fn step_down(&self, node: &Node) {
+        let settings = node.settings_of(self);
+        self.with_state(|state| {
+            let entries = state.machine.live_from(EntryId(0)).map(|entry| Entry {
+                id: entry.id,
+                content: entry.content.into_owned(),
+                bytes: entry.bytes,
+                priority: Some(entry.priority),
+                persistent: entry.persistent,
+                expires_at: entry.expires_at,
+                delivery_count: entry.delivery_count,
+                acquired_count: entry.acquired_count,
+            });
+            let mut machine = QueueMachine::new(self.kind, &settings, clock::now());
+            for entry in entries {
+                machine.restore(entry);
+            }
+            state.replace(machine);
+        });
+    }
+
+    /// Whether the node has ceased to lead since a client was let through; to be asked under the lock. Such a client is
+    /// treated as if it had come just before: it holds nothing, and its consumers are attached again. Else its end would
+    /// go to the next leader only, and it would keep messages for ever once this node leads again.
+    pub(super) fn has_stepped_down(&self, node: &Node, _locked: &QueueState) -> bool {
+        !node.leads(self.lane)
+    }
+
+    /// The log has brought what another node decided: tells the meters and the gate, and lets in who has
+    /// room now.
+    pub(crate) fn tell_kept(self: &Arc<Self>, node: &Node) {
+        let has_room = self.with_state(|state| self.tell_size(node, clock::now(), state));
+        if has_room {
+            self.let_in(node);
+        }
+    }
+
+    /// A message came back to an earlier leader. That counts unless this one has done something with it since.
+    pub(crate) fn returned_before(self: &Arc<Self>, node: &Node, id: EntryId, counted: Counted) {
+        self.with_state(|state| {
+            let is_news = state.machine.entry(id).is_some_and(|entry| {
+                matches!(entry.state, EntryState::Ready | EntryState::Delayed { .. })
+                    && entry.acquired_count <= counted.acquired_count
+            });
+            if is_news && counted.restore(&mut state.machine, id) {
+                state.ledger.returned(id, counted);
+            }
+        });
+        self.enforce_rules(node);
+    }
+
+    /// Adds a consumer with what it has in hand from an earlier leader. One that is there already
+    /// stays; what it was given and has not in hand was lost on its way, or its ack was, and goes back.
+    pub(crate) fn take_back(
+        self: &Arc<Self>,
+        node: &Node,
+        holder: &Arc<Holder>,
+        consumer: Consumer,
+        held: &[EntryId],
+        after: &mut After,
+    ) -> Result<(), QueueFault> {
+        let now = clock::now();
+        let id = consumer.id;
+        let mut state = self.state.lock();
+        if self.has_stepped_down(node, &state) {
+            return Ok(());
+        }
+        let is_ending = state.is_ending(now);
+        let (machine, effects) = state.machine_and_effects();
+        let tag = match holder.session.is_guest() {
+            true => ConsumerTag::new(id.0.to_string()),
+            false => consumer.tag.clone(),
+        };
+        match machine.held_of(id) {
+            Some(given) => {
+                let kept: BTreeSet<EntryId> = held.iter().copied().collect();
+                let given = given.into_iter();
+                let astray: Vec<EntryId> = given.filter(|entry| !kept.contains(entry)).collect();
+                let back = Settlement::Requeue(ReturnCause::NodeDown);
+                machine.settle(now, holder.id, &astray, back, effects);
+                machine.resume(id, Pause::from_bits(u8::MAX));
+                machine.pause(id, consumer.paused);
+            }
+            None if is_ending => return Err(QueueFault::BeingDeleted),
+            None => machine.add_consumer(now, consumer, effects)?,
+        }
+        machine.hold_again(now, holder.id, Some(id), held);
+        state.clients.add_consumer(holder, id, tag);
+        self.run(node, now, &mut state, after);
+        Ok(())
+    }
+}
+
+impl QueueState {
+    /// Goes on with a machine in which nobody holds anything; its messages stand as the ledger says.
+    pub(crate) fn replace(&mut self, machine: QueueMachine<Content>) {
+        self.machine = machine;
+        for (id, counted) in self.ledger.counted() {
+            counted.restore(&mut self.machine, id);
+        }
+        self.scratch.effects().clear();
+        self.scratch.give_back();
+        self.clients.send_away();
+        self.deadline = None;
+        self.read_ahead = None;
+        self.uncommitted = None;
+        self.forget_progress();
+    }
+}

@@ -1,0 +1,73 @@
+//! A queue loses all that it holds, by a purge or by its end. That may be millions, and nobody else waits for it.
+
+use std::sync::Arc;
+
+use broker_core::queue::{EntryId, HolderId, QueueMachine};
+use broker_core::settings::QueueSettings;
+use broker_core::{ConsumerTag, Timestamp};
+
+use super::{After, Queue};
+use crate::base::limits::DISPATCH_SLICE;
+use crate::base::offload;
+use crate::engine::Node;
+use crate::format::message_ref::Content;
+
+impl Queue {
+    /// Removes what is ready; answers how many messages.
+    pub(crate) fn purge(self: &Arc<Self>, node: &Node) -> u64 {
+        let (mut purged, mut after) = (0, After::default());
+        loop {
+            let mut slice = 0;
+            self.act(node, &mut after, |machine, _, effects| {
+                slice = machine.purge(DISPATCH_SLICE as u32, effects);
+            });
+            purged += u64::from(slice);
+            if slice < DISPATCH_SLICE as u32 {
+                node.carry_out(self, after);
+                return purged;
+            }
+        }
+    }
+
+    /// Ends the queue. Its consumers are told.
+    pub(crate) fn close(self: &Arc<Self>, node: &Node) {
+        let mut state = self.state.lock();
+        state.deleted = true;
+        state.forget_progress();
+        let consumers: Vec<(HolderId, ConsumerTag)> = state
+            .machine
+            .consumers()
+            .filter_map(|view| {
+                Some((
+                    view.consumer.holder,
+                    state.clients.tags.get(&view.consumer.id)?.clone(),
+                ))
+            })
+            .collect();
+        let clients = state.clients.send_away();
+        for consumer in clients.tags.keys() {
+            node.remove_attachment(self, *consumer);
+        }
+        let empty = QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
+        let machine = std::mem::replace(&mut state.machine, empty);
+        drop(state);
+        let (this, messages) = (self.clone(), machine.counts().messages());
+        offload::aside(node.runtime.as_ref(), messages, move || {
+            this.give_back(&machine)
+        });
+        for (holder, tag) in consumers {
+            if let Some(holder) = clients.holders.get(&holder) {
+                holder.consumer_cancelled(&tag);
+            }
+        }
+    }
+
+    /// The memory of its messages is charged no more.
+    fn give_back(&self, machine: &QueueMachine<Content>) {
+        let contents = machine.live_from(EntryId(0)).map(|entry| entry.content);
+        for resident in contents.filter(|content| content.place().is_none()) {
+            self.state.lock().memory.leaves(&resident);
+        }
+        self.state.lock().memory.tell(&Default::default());
+    }
+}

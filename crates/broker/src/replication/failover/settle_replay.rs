@@ -1,0 +1,429 @@
+//! What clients of this node have settled and the log of the queue's group may not have yet. A leader that
+//! falls takes settles with it that it did not live to commit; the next one is told of them (`roll_call`).
+//!
+//! Each settle remembers which leader heard of it; another one is told again. The leader says when all before
+//! a mark is in the log: one word for all settles of dozens of milliseconds.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::{EntryId, Settlement};
+use cluster::{CallNumbers, NodeId, Skill};
+use dashmap::DashMap;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use crate::engine::Node;
+use crate::log::completion::Origin;
+use crate::log::{ENDS_LOOK, LOCAL_LANE};
+use crate::queue::{Lane, Queue};
+use crate::replication::protocol::Wire;
+
+/// Settles of one group that are remembered: some megabytes, and more than a leader commits in many
+/// seconds. Beyond it the oldest are forgotten, and their messages may come again.
+const SETTLED_KEPT_MAX: usize = 1 << 20;
+/// A word of the leader may be lost with its link.
+const MARK_AGAIN: Duration = Duration::from_secs(1);
+
+/// A channel that ends waits no longer for its settles: their group lacks a majority. Counted from its end and not from
+/// the settle, so that a close which is answered soon always means that they are committed.
+const AWAITED_FOR: Duration = Duration::from_secs(3);
+
+type Entries = SmallVec<[EntryId; 2]>;
+
+/// By group.
+#[derive(Default)]
+pub(in crate::replication) struct Settled {
+    groups: DashMap<u32, OfGroup>,
+    marks: CallNumbers,
+    /// Held by whoever says what is due: a mark must not pass what counts as told.
+    saying: Mutex<()>,
+}
+
+#[derive(Default)]
+struct OfGroup {
+    runs: VecDeque<Run>,
+    /// Number of the first run.
+    first: u64,
+    entries: usize,
+    asked: Option<Mark>,
+}
+
+/// Settles of one channel's turn.
+struct Run {
+    queue: QueueId,
+    entries: Entries,
+    how: Settlement,
+    /// The leader that has heard of it.
+    told: Option<NodeId>,
+}
+
+struct Mark {
+    mark: u64,
+    /// Number of the first run that is not before it.
+    up_to: u64,
+    since: Instant,
+}
+
+/// A run that is on its way to the leader.
+pub(crate) struct Sending {
+    group: u32,
+    number: u64,
+    /// Who led before it left.
+    leader: Option<NodeId>,
+}
+
+/// The number of the last run of a channel, by group.
+#[derive(Default)]
+pub(crate) struct LastSettles(BTreeMap<u32, u64>);
+
+impl LastSettles {
+    pub(crate) fn note(&mut self, sending: &Sending) {
+        self.0.insert(sending.group, sending.number);
+    }
+}
+
+/// Settles of one queue and of one kind, for a leader that has not heard of them.
+pub(super) type SettledRun = (QueueId, Vec<EntryId>, Settlement);
+
+/// What there is to say to the leader of a group.
+#[derive(Debug, PartialEq, Eq)]
+enum Due {
+    /// To ask whether its log has all before this mark.
+    Mark(u64),
+    /// What another leader heard.
+    Tell,
+}
+
+impl OfGroup {
+    /// Whether the run of this number is on its way into the log.
+    fn awaits(&self, number: u64) -> bool {
+        (self.first..self.first + self.runs.len() as u64).contains(&number)
+    }
+
+    fn drop_first(&mut self) {
+        if let Some(run) = self.runs.pop_front() {
+            self.first += 1;
+            self.entries -= run.entries.len();
+        }
+    }
+}
+
+impl Settled {
+    /// Answers the number of the run.
+    fn keep(&self, group: u32, queue: QueueId, entries: &[EntryId], how: Settlement) -> u64 {
+        let mut own = self.groups.entry(group).or_default();
+        own.entries += entries.len();
+        own.runs.push_back(Run {
+            queue,
+            entries: Entries::from_slice(entries),
+            how,
+            told: None,
+        });
+        let number = own.first + own.runs.len() as u64 - 1;
+        while own.entries > SETTLED_KEPT_MAX {
+            own.drop_first();
+        }
+        number
+    }
+
+    fn told(&self, group: u32, number: u64, leader: Option<NodeId>) {
+        if let Some(mut own) = self.groups.get_mut(&group)
+            && let Some(at) = number.checked_sub(own.first)
+            && let Some(run) = own.runs.get_mut(at as usize)
+        {
+            run.told = leader;
+        }
+    }
+
+    /// What there is to say, for each group that is led and has nothing unsent.
+    fn due(
+        &self,
+        now: Instant,
+        leader_of: impl Fn(u32) -> Option<NodeId>,
+    ) -> Vec<(u32, NodeId, Due)> {
+        let mut due = Vec::new();
+        for mut own in self.groups.iter_mut() {
+            let is_asked = |asked: &Mark| now < asked.since + MARK_AGAIN;
+            if own.asked.as_ref().is_some_and(is_asked) {
+                continue;
+            }
+            if own.runs.is_empty() {
+                continue;
+            }
+            let group = *own.key();
+            let Some(leader) = leader_of(group) else {
+                continue;
+            };
+            let runs = own.runs.iter();
+            let told = runs.take_while(|run| run.told == Some(leader)).count();
+            if told == 0 {
+                due.push((group, leader, Due::Tell));
+                continue;
+            }
+            let mark = self.marks.draw();
+            own.asked = Some(Mark {
+                mark,
+                up_to: own.first + told as u64,
+                since: now,
+            });
+            due.push((group, leader, Due::Mark(mark)));
+        }
+        due
+    }
+
+    /// All before the mark is in the log.
+    pub(in crate::replication) fn logged(&self, group: u32, mark: u64) {
+        let Some(mut own) = self.groups.get_mut(&group) else {
+            return;
+        };
+        if let Some(asked) = own.asked.take_if(|asked| asked.mark == mark) {
+            while own.first < asked.up_to && !own.runs.is_empty() {
+                own.drop_first();
+            }
+        }
+    }
+
+    /// Somebody begins to lead. What leaders heard before, and say of marks, counts no more.
+    pub(super) fn begin(&self, group: u32) {
+        if let Some(mut own) = self.groups.get_mut(&group) {
+            own.asked = None;
+            own.runs.iter_mut().for_each(|run| run.told = None);
+        }
+    }
+
+    /// What this leader has not heard; it counts as told from here on.
+    pub(super) fn untold(&self, group: u32, leader: NodeId) -> Vec<SettledRun> {
+        let Some(mut own) = self.groups.get_mut(&group) else {
+            return Vec::new();
+        };
+        let mut untold: Vec<SettledRun> = Vec::new();
+        let runs = own.runs.iter_mut();
+        for run in runs.filter(|run| run.told != Some(leader)) {
+            run.told = Some(leader);
+            match untold.last_mut() {
+                Some((queue, entries, how)) if *queue == run.queue && *how == run.how => {
+                    entries.extend_from_slice(&run.entries);
+                }
+                _ => untold.push((run.queue, run.entries.to_vec(), run.how)),
+            }
+        }
+        untold
+    }
+
+    fn forget(&self, group: u32) {
+        self.groups.remove(&group);
+    }
+}
+
+impl Node {
+    /// Remembers what a client settles until the log has it; to be called before the queue is told.
+    pub(crate) fn keep_settled(
+        &self,
+        queue: &Queue,
+        entries: &[EntryId],
+        how: Settlement,
+    ) -> Option<Sending> {
+        let replication = self.replication.as_ref()?;
+        match (queue.lane, how) {
+            // What is given back is back with any leader.
+            (Lane::Inline | Lane::Away(_) | Lane::Group(LOCAL_LANE), _)
+            | (_, Settlement::Requeue(_)) => None,
+            (Lane::Group(group), _) => Some(Sending {
+                group,
+                number: replication.settled.keep(group, queue.id, entries, how),
+                leader: self.leader_of(group),
+            }),
+        }
+    }
+
+    /// The queue has been told.
+    pub(crate) fn settled_is_sent(&self, sending: Option<Sending>) {
+        if let (Some(replication), Some(sending)) = (&self.replication, sending) {
+            let Sending {
+                group,
+                number,
+                leader,
+            } = sending;
+            replication.settled.told(group, number, leader);
+        }
+    }
+
+    /// Messages that need no ack leave, for a client or for the node that has it: that settles them. Whoever gave
+    /// them knows it, if that is certain. To be called under the lock under which they leave: what is told to the next
+    /// leader must not miss them.
+    pub(crate) fn taken_for_good(&self, queue: &Queue, entries: &[EntryId], by: Option<NodeId>) {
+        if let Some(sending) = self.keep_settled(queue, entries, Settlement::Ack) {
+            self.settled_is_sent(Some(Sending {
+                leader: by,
+                ..sending
+            }));
+        }
+    }
+
+    /// Returns when the logs have all that a channel has settled, or take too long.
+    pub(crate) async fn log_settled(&self, last: &LastSettles) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let is_awaited = |(group, number): (&u32, &u64)| {
+            let own = replication.settled.groups.get(group);
+            own.is_some_and(|own| own.awaits(*number))
+        };
+        let end = Instant::now() + AWAITED_FOR;
+        while last.0.iter().any(is_awaited) && Instant::now() < end {
+            self.tend_settled();
+            tokio::time::sleep(ENDS_LOOK).await;
+        }
+    }
+
+    /// Asks leaders how far their logs are, and tells them what they have not heard. Called by the ticker.
+    pub(in crate::replication) fn tend_settled(&self) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let Some(_alone) = replication.settled.saying.try_lock() else {
+            return;
+        };
+        let leader_of = |group| {
+            let leader = self.leader_of(group)?;
+            let has_unsent = replication.has_unsent(|queue| self.is_of(queue, group));
+            (!has_unsent).then_some(leader)
+        };
+        for (group, leader, due) in replication.settled.due(Instant::now(), leader_of) {
+            if leader != replication.me() && !replication.links.has(leader, Skill::RollCalls) {
+                // One of the release before never asks what was settled.
+                if replication.links.is_up(leader) {
+                    replication.settled.forget(group);
+                }
+                continue;
+            }
+            match due {
+                Due::Tell => self.tell_settled_before(group, leader),
+                Due::Mark(mark) if leader == replication.me() => self.mark_log(leader, group, mark),
+                Due::Mark(mark) => drop(self.say(leader, &Wire::Mark { group, mark })),
+            }
+        }
+    }
+
+    /// Tells a node when all that it has settled in the group up to now is in the log.
+    pub(in crate::replication) fn mark_log(&self, from: NodeId, group: u32, mark: u64) {
+        let me = self
+            .replication
+            .as_ref()
+            .map(crate::replication::Replication::me);
+        if self.leader_of(group) != me {
+            // What was settled before the mark was not taken either; the next leader asks for it.
+            return;
+        }
+        let origin = Origin::Mark {
+            from,
+            group,
+            mark,
+            falls: self.falls(group),
+        };
+        self.groups.mark(group, &self.pressure, origin);
+    }
+
+    /// The mark has landed. It says nothing if this node has not led all the time since: settles before it
+    /// may have been lost.
+    pub(crate) fn mark_landed(&self, from: NodeId, group: u32, mark: u64, falls: u64) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        if self.falls(group) != falls {
+            return;
+        }
+        match from == replication.me() {
+            true => replication.settled.logged(group, mark),
+            false => drop(self.say(from, &Wire::Marked { group, mark })),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ENTRIES: [EntryId; 2] = [EntryId(1), EntryId(2)];
+    const LEADER: NodeId = NodeId(1);
+    const NEXT: NodeId = NodeId(2);
+
+    fn leader(_: u32) -> Option<NodeId> {
+        Some(LEADER)
+    }
+
+    fn keep(settled: &Settled, entries: &[EntryId]) -> u64 {
+        settled.keep(1, QueueId(7), entries, Settlement::Ack)
+    }
+
+    /// The mark that the leader is asked about.
+    fn mark(settled: &Settled) -> u64 {
+        match settled.due(Instant::now(), leader)[..] {
+            [(1, LEADER, Due::Mark(mark))] => mark,
+            ref due => panic!("a mark is due, not {due:?}"),
+        }
+    }
+
+    fn told(settled: &Settled, to: NodeId) -> usize {
+        let untold = settled.untold(1, to);
+        untold.iter().map(|run| run.1.len()).sum()
+    }
+
+    #[test]
+    fn what_the_log_has_is_forgotten_and_the_rest_is_told_to_the_next_leader() {
+        let settled = Settled::default();
+        let first = keep(&settled, &ENTRIES);
+        let second = keep(&settled, &ENTRIES[..1]);
+        settled.told(1, first, Some(LEADER));
+        let mark = mark(&settled);
+        assert_eq!(
+            settled.due(Instant::now(), leader),
+            [],
+            "one question at a time"
+        );
+        settled.logged(1, mark);
+        settled.told(1, second, Some(LEADER));
+        assert_eq!(
+            settled.untold(1, NEXT),
+            [(QueueId(7), vec![EntryId(1)], Settlement::Ack)]
+        );
+        assert_eq!(settled.untold(1, NEXT), [], "once is enough");
+    }
+
+    #[test]
+    fn no_leader_is_asked_about_what_only_another_one_heard() {
+        let settled = Settled::default();
+        let run = keep(&settled, &ENTRIES);
+        settled.told(1, run, Some(NEXT));
+        assert_eq!(
+            settled.due(Instant::now(), leader),
+            [(1, LEADER, Due::Tell)]
+        );
+        assert_eq!(told(&settled, LEADER), 2);
+        mark(&settled);
+    }
+
+    #[test]
+    fn the_word_of_a_leader_before_the_last_roll_call_counts_no_more() {
+        let settled = Settled::default();
+        let run = keep(&settled, &ENTRIES);
+        settled.told(1, run, Some(LEADER));
+        let mark = mark(&settled);
+        settled.begin(1);
+        settled.logged(1, mark);
+        assert_eq!(told(&settled, LEADER), 2);
+    }
+
+    #[test]
+    fn no_more_is_remembered_than_the_bound_says() {
+        let settled = Settled::default();
+        let many = vec![EntryId(1); 1 << 16];
+        for _ in 0..20 {
+            keep(&settled, &many);
+        }
+        assert_eq!(told(&settled, LEADER), SETTLED_KEPT_MAX);
+    }
+}

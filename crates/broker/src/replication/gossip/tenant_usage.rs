@@ -1,0 +1,169 @@
+//! What tenants have open on the other nodes of the cluster, as those said last.
+//!
+//! A limit of connections, channels or consumers holds for the whole cluster. Each node tells the others
+//! what those with such a limit have on it, at most four times a second and when it has changed: who comes
+//! to two nodes at the same moment may get one too many, as with RabbitMQ.
+
+use std::collections::BTreeMap;
+
+use broker_core::metadata::TenantCounts;
+use broker_core::refusal::Tenant;
+use broker_core::{UserName, VhostName};
+use cluster::NodeId;
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+
+use crate::engine::Node;
+use crate::session::SessionShared;
+
+/// What a tenant has open on one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Open {
+    pub(crate) connections: u64,
+    pub(crate) channels: u64,
+    pub(crate) consumers: u64,
+}
+
+impl Open {
+    fn add(&mut self, more: Self) {
+        self.connections += more.connections;
+        self.channels += more.channels;
+        self.consumers += more.consumers;
+    }
+}
+
+/// What the tenants with limits have open on a node. Bounded by the tenants with limits.
+pub(crate) type OpenByTenant = Vec<(Tenant, Open)>;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Elsewhere {
+    nodes: RwLock<BTreeMap<NodeId, OpenByTenant>>,
+    /// What this node has told the others.
+    told: Mutex<OpenByTenant>,
+}
+
+impl Elsewhere {
+    pub(crate) fn hear(&self, node: NodeId, open: OpenByTenant) {
+        self.nodes.write().insert(node, open);
+    }
+
+    /// The node cannot be reached: its clients come to others, and must find room there.
+    pub(crate) fn forget(&self, node: NodeId) {
+        self.nodes.write().remove(&node);
+    }
+
+    fn of(&self, tenant: &Tenant) -> Open {
+        let mut sum = Open::default();
+        for (other, open) in self.nodes.read().values().flatten() {
+            if other == tenant {
+                sum.add(*open);
+            }
+        }
+        sum
+    }
+
+    /// What a user, and all in a vhost, have of a thing on the other nodes.
+    pub(crate) fn counts(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+        thing: impl Fn(Open) -> u64,
+    ) -> TenantCounts {
+        if self.nodes.read().is_empty() {
+            return TenantCounts::default();
+        }
+        TenantCounts {
+            in_vhost: thing(self.of(&Tenant::Vhost(vhost.clone()))),
+            by_user: thing(self.of(&Tenant::User(user.clone()))),
+        }
+    }
+
+    /// Takes what is to be told now; `None` when the others know it.
+    fn news(&self, now: OpenByTenant) -> Option<OpenByTenant> {
+        let mut told = self.told.lock();
+        if *told == now {
+            return None;
+        }
+        told.clone_from(&now);
+        Some(now)
+    }
+
+    /// Another node came up, and knows nothing.
+    pub(crate) fn tell_again(&self) {
+        self.told.lock().clear();
+    }
+}
+
+impl Node {
+    /// What this node should tell the others about its clients, if that has changed.
+    pub(crate) fn tenants_news(&self) -> Option<OpenByTenant> {
+        let counted = self.metadata.read().counted_tenants();
+        let mut open: OpenByTenant = counted
+            .into_iter()
+            .map(|tenant| (tenant, Open::default()))
+            .collect();
+        if !open.is_empty() {
+            for session in &self.sessions {
+                self.count_session(session.value(), &mut open);
+            }
+        }
+        self.elsewhere.news(open)
+    }
+
+    fn count_session(&self, session: &SessionShared, open: &mut OpenByTenant) {
+        let is_of = |tenant: &Tenant| match tenant {
+            Tenant::User(user) => *user == session.options.user,
+            Tenant::Vhost(vhost) => *vhost == session.options.vhost,
+        };
+        if !open.iter().any(|(tenant, _)| is_of(tenant)) {
+            return;
+        }
+        // By itself: the lock is taken once more for the consumers.
+        let channels = session.channels.lock().len() as u64;
+        let has = Open {
+            connections: 1,
+            channels,
+            consumers: self.consumers_of_session(session) as u64,
+        };
+        for (_, open) in open.iter_mut().filter(|(tenant, _)| is_of(tenant)) {
+            open.add(has);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_other_nodes_have_is_summed_up_until_they_are_gone() {
+        let elsewhere = Elsewhere::default();
+        let (user, vhost) = (UserName::new("u"), VhostName::new("v"));
+        let has = |channels| Open {
+            channels,
+            ..Open::default()
+        };
+        let of_user = |channels| (Tenant::User(user.clone()), has(channels));
+        let of_vhost = |channels| (Tenant::Vhost(vhost.clone()), has(channels));
+        elsewhere.hear(NodeId(2), vec![of_user(3), of_vhost(5)]);
+        elsewhere.hear(NodeId(3), vec![of_user(4)]);
+        let channels = || elsewhere.counts(&user, &vhost, |open| open.channels);
+        assert_eq!((channels().by_user, channels().in_vhost), (7, 5));
+        elsewhere.hear(NodeId(3), vec![of_user(1)]);
+        assert_eq!(channels().by_user, 4);
+        elsewhere.forget(NodeId(2));
+        assert_eq!((channels().by_user, channels().in_vhost), (1, 0));
+    }
+
+    #[test]
+    fn what_was_told_is_told_again_only_when_it_changes_or_somebody_is_new() {
+        let elsewhere = Elsewhere::default();
+        let open = vec![(Tenant::User(UserName::new("u")), Open::default())];
+        assert!(elsewhere.news(open.clone()).is_some());
+        assert!(elsewhere.news(open.clone()).is_none());
+        elsewhere.tell_again();
+        assert!(elsewhere.news(open).is_some());
+        assert!(elsewhere.news(Vec::new()).is_some());
+    }
+}

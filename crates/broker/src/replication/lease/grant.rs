@@ -1,0 +1,112 @@
+//! Leases on the metadata as their leader gives them: it says how far the log is, and remembers to whom.
+//!
+//! Whoever has applied so much may serve for [`LEASE`], counted from its question (`up_to_date`). Clocks need not
+//! agree; they must run at about the same rate.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use cluster::{NodeId, ReplicaGroup};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::engine::Node;
+use crate::replication::protocol::Wire;
+
+/// How long an answer of the leader is good for.
+pub(super) const LEASE: Duration = Duration::from_millis(900);
+/// When others may be sure that it is not any more.
+pub(super) const LEASE_OVER: Duration = Duration::from_secs(1);
+const _: () = assert!(LEASE.as_nanos() < LEASE_OVER.as_nanos());
+
+/// What this node gave in the last term that it led.
+#[derive(Default)]
+pub(in crate::replication) struct Leases(Mutex<Option<Given>>);
+
+struct Given {
+    term: u64,
+    /// Until then the leader before may have given one to anybody.
+    began: Instant,
+    /// Bounded by the nodes.
+    last: HashMap<NodeId, Instant>,
+}
+
+impl Leases {
+    fn of_term<T>(&self, term: u64, now: Instant, then: impl FnOnce(&mut Given) -> T) -> T {
+        let mut given = self.0.lock();
+        given.take_if(|given| given.term != term);
+        then(given.get_or_insert_with(|| Given {
+            term,
+            began: now,
+            last: HashMap::new(),
+        }))
+    }
+
+    fn give(&self, term: u64, node: NodeId, now: Instant) {
+        self.of_term(term, now, |given| given.last.insert(node, now));
+    }
+
+    fn may_hold_one(&self, term: u64, node: NodeId, now: Instant) -> bool {
+        self.of_term(term, now, |given| {
+            now < *given.last.get(&node).unwrap_or(&given.began) + LEASE_OVER
+        })
+    }
+}
+
+impl Node {
+    /// A node asks how far the metadata are; it may be this one.
+    pub(in crate::replication) fn asked_how_far(&self, from: NodeId, asked_ms: u64) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let Some(metadata) = replication.metadata().filter(|group| group.leads_surely()) else {
+            return;
+        };
+        replication
+            .leases
+            .give(metadata.status().term, from, Instant::now());
+        // Read afterwards, so that it covers every change for which the node was excused.
+        let last_index = metadata.status().last_index;
+        if from == replication.me() {
+            return self.heard_how_far(from, asked_ms, last_index);
+        }
+        self.say(
+            from,
+            &Wire::SoFar {
+                asked_ms,
+                last_index,
+            },
+        );
+    }
+
+    /// For the leader: the other nodes that will not serve before they have all that is in the log by now.
+    pub(super) fn nodes_without_lease(&self) -> Vec<NodeId> {
+        let Some(replication) = &self.replication else {
+            return Vec::new();
+        };
+        let Some(metadata) = replication.metadata() else {
+            return Vec::new();
+        };
+        let (term, now) = (metadata.status().term, Instant::now());
+        let mut others = self.other_nodes();
+        others.retain(|node| !replication.leases.may_hold_one(term, *node, now));
+        others
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_leader_takes_everybody_for_a_holder_and_then_only_those_who_ask() {
+        let (leases, began) = (Leases::default(), Instant::now());
+        let (asking, silent) = (NodeId(2), NodeId(3));
+        assert!(leases.may_hold_one(4, silent, began));
+        leases.give(4, asking, began + LEASE);
+        assert!(leases.may_hold_one(4, asking, began + LEASE_OVER));
+        assert!(!leases.may_hold_one(4, silent, began + LEASE_OVER));
+        assert!(!leases.may_hold_one(4, asking, began + 2 * LEASE_OVER));
+        assert!(leases.may_hold_one(6, silent, began + 2 * LEASE_OVER));
+    }
+}

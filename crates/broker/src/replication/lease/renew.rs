@@ -1,0 +1,261 @@
+//! Whether this node knows every change of the metadata that anybody was answered for. While it stood still or was cut
+//! off, queues may have been declared and bound, and rights taken away.
+//!
+//! It does while it holds a lease (`leases`), since changes wait for those who may hold one (`known`). Without one it
+//! is *catching up*, and what clients ask waits. When that lasts it is *cut off*: it answers by what it knows, and
+//! confirms nothing that a change might have routed otherwise.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cluster::{NodeId, ReplicaGroup, Skill};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::grant::LEASE;
+use crate::base::wait::until;
+use crate::engine::Node;
+use crate::replication::Replication;
+use crate::replication::protocol::Wire;
+
+const ASK_EVERY: Duration = Duration::from_millis(250);
+/// How long clients wait for a lease: two elections, and less than they wait for an answer.
+const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
+
+/// An answer that could not be applied for so long is asked for anew.
+const ANSWER_KEPT: Duration = Duration::from_secs(20);
+
+/// This node's lease.
+pub(in crate::replication) struct UpToDate {
+    /// What the times in questions count from.
+    began: Instant,
+    knowledge: Mutex<Knowledge>,
+    /// Copy of the knowledge's, for the way of a message.
+    is_cut_off: AtomicBool,
+    news: Notify,
+}
+
+#[derive(Default)]
+struct Knowledge {
+    looked_at: Option<Instant>,
+    /// All that was decided by then is known here.
+    as_of: Option<Instant>,
+    to_apply: Option<Answer>,
+    /// How long the node has been trying to get a lease.
+    in_vain: Duration,
+}
+
+/// The log was that long when its leader was asked.
+struct Answer {
+    asked_at: Instant,
+    last_index: u64,
+    term: u64,
+}
+
+impl Default for UpToDate {
+    fn default() -> Self {
+        Self {
+            began: Instant::now(),
+            knowledge: Mutex::default(),
+            is_cut_off: AtomicBool::new(false),
+            news: Notify::new(),
+        }
+    }
+}
+
+impl Knowledge {
+    /// The log is applied so far, in this term.
+    fn look(&mut self, now: Instant, applied_index: u64, term: u64) {
+        if let Some(answer) = self.to_apply.take_if(|own| own.last_index <= applied_index) {
+            self.as_of = self.as_of.max(Some(answer.asked_at));
+        }
+        // The next leader's log may be shorter.
+        self.to_apply
+            .take_if(|own| own.term != term || now >= own.asked_at + ANSWER_KEPT);
+        let before = self.looked_at.replace(now).unwrap_or(now);
+        self.in_vain = match self.is_younger(LEASE, now) {
+            true => Duration::ZERO,
+            // A node that stood still has not tried meanwhile.
+            false => self.in_vain + (now - before).min(ASK_EVERY),
+        };
+    }
+
+    fn is_younger(&self, than: Duration, now: Instant) -> bool {
+        self.as_of.is_some_and(|as_of| now < as_of + than)
+    }
+
+    /// Who cannot apply what it was told asks no more: changes would wait for a lease that is of no use.
+    fn wants_to_ask(&self, now: Instant) -> bool {
+        self.to_apply.is_none() && !self.is_younger(ASK_EVERY, now)
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.in_vain >= CATCHING_UP_MAX
+    }
+}
+
+impl UpToDate {
+    fn look(&self, applied_index: u64, term: u64) {
+        let mut knowledge = self.knowledge.lock();
+        knowledge.look(Instant::now(), applied_index, term);
+        let is_cut_off = knowledge.is_cut_off();
+        let was_cut_off = self.is_cut_off.swap(is_cut_off, Ordering::AcqRel);
+        drop(knowledge);
+        self.news.notify_waiters();
+        match (was_cut_off, is_cut_off) {
+            (false, true) => tracing::warn!(
+                "metadata lease expired; rejecting confirmed publishes routed by bindings until \
+                 this node catches up"
+            ),
+            (true, false) => {
+                tracing::info!("metadata lease renewed; this node is up to date again")
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Replication {
+    /// Whether the metadata are led by an older program.
+    pub(super) fn metadata_leader_lacks(&self, skill: Skill) -> bool {
+        let leader = self.metadata().and_then(|metadata| metadata.leader());
+        leader.is_some_and(|leader| self.links.is_up(leader) && !self.links.has(leader, skill))
+    }
+}
+
+impl Node {
+    /// Whether it knows every change that was answered anywhere.
+    pub(crate) fn is_up_to_date(&self) -> bool {
+        !self.is_catching_up() && !self.is_cut_off()
+    }
+
+    /// Whether what clients have asked by now must wait for [`Node::caught_up`]. Never so without other nodes.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.replication.as_ref().is_some_and(|replication| {
+            let knowledge = replication.up_to_date.knowledge.lock();
+            !knowledge.is_younger(LEASE, Instant::now()) && !knowledge.is_cut_off()
+        })
+    }
+
+    /// Returns when the node is up to date or cut off, within [`CATCHING_UP_MAX`].
+    pub(crate) async fn caught_up(&self) {
+        if let Some(replication) = &self.replication {
+            until(&replication.up_to_date.news, || !self.is_catching_up()).await;
+        }
+    }
+
+    /// Whether the node serves although it may have missed changes.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let replication = self.replication.as_ref();
+        replication.is_some_and(|own| own.up_to_date.is_cut_off.load(Ordering::Acquire))
+    }
+
+    /// Asks how far the metadata are, when that is due. Called by the ticker.
+    pub(in crate::replication) fn tend_knowledge(&self) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let Some(status) = replication.metadata().map(|metadata| metadata.status()) else {
+            return;
+        };
+        let (own, now) = (&replication.up_to_date, Instant::now());
+        own.look(status.applied_index, status.term);
+        let wants_to_ask = own.knowledge.lock().wants_to_ask(now);
+        let Some(leader) = status.leader.filter(|_| wants_to_ask) else {
+            return;
+        };
+        let asked_ms = (now - own.began).as_millis() as u64;
+        if leader == replication.me() {
+            self.asked_how_far(leader, asked_ms);
+        } else if replication.metadata_leader_lacks(Skill::Relays) {
+            // An older leader does not tell; it never did.
+            self.heard_how_far(leader, asked_ms, 0);
+        } else {
+            self.say(leader, &Wire::HowFar { asked_ms });
+        }
+    }
+
+    /// The leader of the metadata has answered.
+    pub(in crate::replication) fn heard_how_far(
+        &self,
+        from: NodeId,
+        asked_ms: u64,
+        last_index: u64,
+    ) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let Some(status) = replication.metadata().map(|metadata| metadata.status()) else {
+            return;
+        };
+        let own = &replication.up_to_date;
+        let asked_at = own.began + Duration::from_millis(asked_ms);
+        if asked_at > Instant::now() || status.leader != Some(from) {
+            // The question was one of this node's last life, or the answer is of a log that may never come.
+            return;
+        }
+        let answer = Answer {
+            asked_at,
+            last_index,
+            term: status.term,
+        };
+        own.knowledge.lock().to_apply.get_or_insert(answer);
+        own.look(status.applied_index, status.term);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told_of_seven(asked_at: Instant) -> Knowledge {
+        Knowledge {
+            to_apply: Some(Answer {
+                asked_at,
+                last_index: 7,
+                term: 1,
+            }),
+            ..Knowledge::default()
+        }
+    }
+
+    #[test]
+    fn what_was_asked_counts_once_the_log_is_applied_so_far_and_not_for_long() {
+        let asked = Instant::now();
+        let mut knowledge = told_of_seven(asked);
+        knowledge.look(asked, 6, 1);
+        assert!(!knowledge.is_younger(LEASE, asked));
+        knowledge.look(asked, 7, 1);
+        assert!(knowledge.is_younger(LEASE, asked));
+        assert!(!knowledge.is_younger(LEASE, asked + LEASE));
+    }
+
+    #[test]
+    fn who_lags_asks_no_more_for_long_or_before_there_is_another_leader() {
+        let now = Instant::now();
+        let mut knowledge = told_of_seven(now);
+        knowledge.look(now, 6, 1);
+        assert!(!knowledge.wants_to_ask(now));
+        knowledge.look(now, 6, 2);
+        assert!(knowledge.wants_to_ask(now));
+        let mut knowledge = told_of_seven(now);
+        knowledge.look(now + ANSWER_KEPT, 6, 1);
+        assert!(knowledge.wants_to_ask(now + ANSWER_KEPT));
+    }
+
+    #[test]
+    fn a_node_is_cut_off_by_trying_in_vain_and_not_by_standing_still() {
+        let began = Instant::now();
+        let mut knowledge = told_of_seven(began);
+        knowledge.look(began, 7, 1);
+        let woken = began + 10 * CATCHING_UP_MAX;
+        knowledge.look(woken, 7, 1);
+        assert!(!knowledge.is_cut_off());
+        let looks = (1..).map(|look| look * ASK_EVERY);
+        for after in looks.take_while(|after| *after <= CATCHING_UP_MAX) {
+            knowledge.look(woken + after, 7, 1);
+        }
+        assert!(knowledge.is_cut_off());
+    }
+}

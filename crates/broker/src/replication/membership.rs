@@ -1,0 +1,9 @@
+//! Which nodes form the cluster, and which of them are members and leaders of each replica group.
+
+pub(crate) mod address_book;
+pub(crate) mod group_size;
+pub(crate) mod identity;
+mod json_file;
+pub(crate) mod nodes;
+pub(crate) mod rebalance;
+pub(crate) mod replicas;

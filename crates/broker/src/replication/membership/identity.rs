@@ -1,0 +1,108 @@
+//! The file `identity.json`, which ties a data directory to one node of one cluster, and the
+//! agreement on a cluster id. `cluster::NodeIdentity` explains the protocol.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use broker_core::metadata::MetadataChange;
+use cluster::{NodeIdentity, Skill, StoredIdentity, UniqueId};
+use serde::{Deserialize, Serialize};
+
+use super::json_file;
+use crate::base::data_dir::IDENTITY;
+use crate::base::error::OpenError;
+use crate::engine::Node;
+use crate::replication::Replication;
+
+#[derive(Serialize, Deserialize)]
+struct IdentityFile {
+    node: u64,
+    identity: StoredIdentity,
+}
+
+/// Reads the identity of a data directory, or generates one that is stored when it is first used.
+/// Must precede the recovery, which would drop the classic queues of another node.
+pub(crate) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, OpenError> {
+    let path = data_dir.join(IDENTITY);
+    let stored = match json_file::read::<IdentityFile>(&path) {
+        Ok(None) => StoredIdentity::generate(),
+        Ok(Some(file)) if file.node == node => file.identity,
+        Ok(Some(file)) => {
+            return Err(OpenError::OtherNode {
+                stored: file.node,
+                configured: node,
+            });
+        }
+        Err(error) => {
+            let what = format!("{} ({error})", path.display());
+            return Err(OpenError::Unreadable { what });
+        }
+    };
+    let store = move |identity: &StoredIdentity| {
+        let identity = identity.clone();
+        json_file::write(&path, &IdentityFile { node, identity })
+    };
+    Ok(NodeIdentity::new(stored, Box::new(store)))
+}
+
+/// Moves a restored data directory to another cluster.
+pub(crate) fn replace_cluster_id(data_dir: &Path, node: u64, id: UniqueId) -> std::io::Result<()> {
+    let identity = StoredIdentity {
+        cluster_id: Some(id),
+        ..StoredIdentity::generate()
+    };
+    json_file::write(&data_dir.join(IDENTITY), &IdentityFile { node, identity })
+}
+
+impl Node {
+    /// Whether every node has [`Skill::Routing`]. A node that is down is assumed to have it once the
+    /// cluster has an id, because release 0.1.0 cannot join such a cluster.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        let Some(replication) = &self.replication else {
+            return true;
+        };
+        let links = &replication.links;
+        let has_id = replication.identity().cluster_id().is_some();
+        self.other_nodes()
+            .into_iter()
+            .all(|other| links.has(other, Skill::Routing) || (has_id && !links.is_up(other)))
+    }
+}
+
+impl Replication {
+    pub(in crate::replication) fn identity(&self) -> &Arc<NodeIdentity> {
+        let identity = self.identity.get();
+        identity.expect("`prepare` loads it before anything else runs")
+    }
+
+    /// Stores the cluster id of the metadata in the data directory, unless it has one.
+    pub(super) fn adopt_cluster_id(&self, node: &Node) {
+        let agreed = node
+            .metadata
+            .read()
+            .roster()
+            .cluster_id()
+            .map(str::to_owned);
+        let Some(id) = agreed.and_then(|id| UniqueId::try_from(id).ok()) else {
+            return;
+        };
+        if let Err(error) = self.identity().adopt(id) {
+            tracing::warn!(%error, "failed to store the cluster id; retrying");
+        }
+    }
+
+    /// Proposes a cluster id if there is none and this node has linked with all others, none of
+    /// which runs release 0.1.0.
+    pub(crate) async fn agree_on_cluster_id(&self, node: &Node) {
+        let mut others = node.other_nodes().into_iter();
+        if self.identity().cluster_id().is_some()
+            || !others.all(|other| self.links.has(other, Skill::Identities))
+        {
+            return;
+        }
+        let id = self.identity().directory_id().to_string().into();
+        if let Err(refusal) = node.apply(&MetadataChange::AssignClusterId { id }).await {
+            tracing::warn!(%refusal, "failed to agree on a cluster id; retrying");
+        }
+    }
+}

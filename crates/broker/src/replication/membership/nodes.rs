@@ -1,0 +1,588 @@
+//! Which nodes make up the cluster at the moment, and what follows when that changes: links, members of
+//! the replica groups.
+//!
+//! What was decided is in the metadata (`broker_core::metadata::Roster`); the configuration says with
+//! whom a node begins. A node that is not in yet asks the others until it is. Members of groups change
+//! one at a time, by whoever leads the group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use broker_core::Refusal;
+use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
+use cluster::{Acquaintance, GroupStatus, MemberChange, NodeId, ReplicaGroup, Skill, TcpTransport};
+use parking_lot::{Mutex, RwLock};
+
+use super::group_size::spare;
+use crate::broker::Broker;
+use crate::engine::Node;
+use crate::replication::{ClusterMember, Replication};
+
+/// How often a node looks whether something is to be done.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Looks for a node at one address before it is looked for at another.
+const LOOKS_AT_ONE_PLACE: u64 = 2;
+
+/// The nodes of the cluster as this node knows them.
+pub(in crate::replication) struct Nodes {
+    /// Copy of what configuration and metadata say together.
+    known: RwLock<BTreeMap<NodeId, String>>,
+    forgotten: RwLock<BTreeSet<NodeId>>,
+    transport: OnceLock<Arc<TcpTransport>>,
+
+    /// Whether nobody is listened to: this node goes on alone, and has not forgotten the others yet.
+    deaf: AtomicBool,
+    /// Whether this node is not in yet: it listens to whoever has the secret, and learns where they are.
+    waiting: AtomicBool,
+    /// Nodes whose wish to join is on its way through the log.
+    joining: Mutex<BTreeSet<NodeId>>,
+    /// Looks for nodes that may have moved.
+    looks: AtomicU64,
+}
+
+impl Nodes {
+    pub(in crate::replication) fn of(members: &[ClusterMember], alone: bool) -> Self {
+        let known = members
+            .iter()
+            .map(|member| (NodeId(member.node), member.address.clone()));
+        Self {
+            known: RwLock::new(known.collect()),
+            forgotten: RwLock::default(),
+            transport: OnceLock::new(),
+
+            deaf: AtomicBool::new(alone),
+            waiting: AtomicBool::new(!alone),
+            joining: Mutex::default(),
+            looks: AtomicU64::new(0),
+        }
+    }
+
+    pub(in crate::replication) fn connect(&self, transport: Arc<TcpTransport>) {
+        let connected = self.transport.set(transport);
+        debug_assert!(connected.is_ok(), "the links are opened once");
+    }
+
+    pub(in crate::replication) fn numbers(&self) -> Vec<NodeId> {
+        self.known.read().keys().copied().collect()
+    }
+
+    pub(in crate::replication) fn address(&self, node: NodeId) -> Option<String> {
+        self.known.read().get(&node).cloned()
+    }
+
+    pub(in crate::replication) fn all(&self) -> Vec<ClusterMember> {
+        let known = self.known.read();
+        let members = known.iter().map(|(node, address)| ClusterMember {
+            node: node.0,
+            address: address.clone(),
+        });
+        members.collect()
+    }
+
+    /// Takes note of where a node is until the metadata say.
+    fn learn(&self, node: NodeId, address: &str) {
+        self.known.write().insert(node, address.to_owned());
+        if let Some(transport) = self.transport.get() {
+            transport.reach(node, address);
+        }
+    }
+
+    fn knows(&self, node: NodeId) -> Acquaintance {
+        if self.known.read().contains_key(&node) {
+            return Acquaintance::Member;
+        }
+        match self.forgotten.read().contains(&node) {
+            true => Acquaintance::Forgotten,
+            false => Acquaintance::Stranger,
+        }
+    }
+}
+
+/// What the leader of a group should do about its members next.
+fn next_change(
+    status: &GroupStatus,
+    nodes: &[NodeId],
+    size: usize,
+    may_join: impl Fn(NodeId) -> bool,
+    load: impl Fn(NodeId) -> usize,
+) -> Option<MemberChange> {
+    let gone = status.members.iter().find(|node| !nodes.contains(node));
+    if let Some(gone) = gone.filter(|_| status.members.len() > 1) {
+        return Some(MemberChange::Remove(*gone));
+    }
+    if status.members.len() >= size.min(nodes.len()) {
+        return None;
+    }
+    let others = nodes.iter().copied();
+    others
+        .filter(|node| !status.members.contains(node) && may_join(*node))
+        .min_by_key(|node| (load(*node), node.0))
+        .map(MemberChange::Add)
+}
+
+/// Does what is due about nodes for as long as this one lives, from before it serves.
+pub(in crate::replication) async fn tend(node: Weak<Node>) {
+    while let Some(node) = node.upgrade() {
+        if let Some(replication) = &node.replication {
+            replication.tend_nodes(&node);
+            // The proposal comes from one node at a time; a node that starts makes its own.
+            if !node.is_starting()
+                && replication
+                    .metadata()
+                    .is_some_and(|group| group.is_leading())
+            {
+                replication.agree_on_cluster_id(&node).await;
+            }
+        }
+        drop(node);
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Says in the metadata that all other nodes are forgotten: what they know is of another history.
+pub(in crate::replication) async fn forget_others(node: Weak<Node>) {
+    // Who has joined lately is known once the log is applied again.
+    while node.upgrade().is_some_and(|node| node.is_starting()) {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    let others = node.upgrade().map(|node| node.other_nodes());
+    for other in others.unwrap_or_default() {
+        let change = MetadataChange::ForgetNode {
+            node: CoreNodeId(other.0),
+        };
+        while let Some(node) = node.upgrade() {
+            match node.apply(&change).await {
+                Ok(_) => break,
+                Err(refusal) => {
+                    tracing::warn!(node = other.0, %refusal, "failed to remove a node from the cluster; retrying")
+                }
+            }
+        }
+        tracing::warn!(
+            node = other.0,
+            "node removed from the cluster; empty its data directory before restarting it"
+        );
+    }
+    if let Some(node) = node.upgrade()
+        && let Some(replication) = &node.replication
+    {
+        replication.nodes.deaf.store(false, Ordering::Release);
+    }
+}
+
+impl Replication {
+    /// Takes over what the metadata says about nodes.
+    pub(crate) fn refresh_nodes(&self, node: &Node) {
+        self.adopt_cluster_id(node);
+        let metadata = node.metadata.read();
+        let roster = metadata.roster();
+        let configured = self.options.members.iter();
+        let nodes =
+            roster.nodes(configured.map(|member| (CoreNodeId(member.node), &*member.address)));
+        let mut nodes: BTreeMap<NodeId, String> = nodes
+            .into_iter()
+            .map(|(node, address)| (NodeId(node.0), address.to_owned()))
+            .collect();
+        let mut known = self.nodes.known.write();
+        for (node, address) in known.iter().filter(|(node, _)| self.votes(**node)) {
+            if !roster.has_forgotten(CoreNodeId(node.0)) {
+                nodes.entry(*node).or_insert_with(|| address.clone());
+            }
+        }
+        let before = std::mem::replace(&mut *known, nodes.clone());
+        drop(known);
+        let gone = before.keys().filter(|node| !nodes.contains_key(node));
+        let gone: Vec<NodeId> = gone.copied().collect();
+
+        let forgotten = before.keys().chain(nodes.keys()).copied();
+        let forgotten = forgotten.filter(|node| roster.has_forgotten(CoreNodeId(node.0)));
+        self.nodes.forgotten.write().extend(forgotten);
+        drop(metadata);
+        for node in nodes.keys() {
+            self.nodes.forgotten.write().remove(node);
+        }
+        if let Some(transport) = self.nodes.transport.get() {
+            for (node, address) in &nodes {
+                // One that has moved may be reached already where nobody could write down yet that it is.
+                if !self.links.is_up(*node) {
+                    transport.reach(*node, address);
+                }
+            }
+            for node in gone {
+                transport.leave(node);
+            }
+            self.address_book
+                .update(self.nodes.all(), node.is_starting());
+        }
+    }
+
+    pub(crate) fn acquaintance(&self, node: NodeId) -> Acquaintance {
+        if self.nodes.deaf.load(Ordering::Acquire) {
+            return Acquaintance::Forgotten;
+        }
+        if self.nodes.waiting.load(Ordering::Acquire) {
+            return Acquaintance::Member;
+        }
+        match self.nodes.knows(node) {
+            Acquaintance::Stranger if self.votes(node) => Acquaintance::Member,
+            known => known,
+        }
+    }
+
+    /// Whether the node votes on the metadata, and so belongs to the cluster. After a start the news that it
+    /// joined may be an entry that nobody can commit without it.
+    fn votes(&self, node: NodeId) -> bool {
+        self.metadata()
+            .is_some_and(|group| group.status().members.contains(&node))
+    }
+
+    /// Tells the others where this node is: they let it in, or those that are not in learn it.
+    pub(crate) fn introduce(&self) {
+        if let Some(own) = self.configured_address(self.me()) {
+            self.links.ask_to_join(own);
+        }
+    }
+
+    /// Looks for nodes that cannot be reached where the metadata says also where the configuration says: when
+    /// all have moved at once, there is no majority that could write it down.
+    fn look_for_moved(&self) {
+        let Some(transport) = self.nodes.transport.get() else {
+            return;
+        };
+        let look = self.nodes.looks.fetch_add(1, Ordering::Relaxed);
+        let as_configured = (look / LOOKS_AT_ONE_PLACE).is_multiple_of(2);
+        for member in self.nodes.all() {
+            let node = NodeId(member.node);
+            if self.links.is_up(node) {
+                continue;
+            }
+            let configured = self.configured_address(node).map(str::to_owned);
+            let other = configured.or_else(|| self.address_book.address(node));
+            let other = other.filter(|_| as_configured);
+            transport.reach(node, &other.unwrap_or(member.address));
+        }
+    }
+
+    /// Dials voters whose addresses are in log entries that cannot be applied without them.
+    fn recall_addresses(&self, voters: &[NodeId]) {
+        let unknown = voters
+            .iter()
+            .filter(|node| self.nodes.knows(**node) == Acquaintance::Stranger);
+        for node in unknown {
+            if let Some(address) = self.address_book.address(*node) {
+                self.nodes.learn(*node, &address);
+            }
+        }
+    }
+
+    fn configured_address(&self, node: NodeId) -> Option<&str> {
+        let mut members = self.options.members.iter();
+        let member = members.find(|member| member.node == node.0)?;
+        Some(&member.address)
+    }
+
+    /// Asks to be let in, or changes the members of groups that this node leads, if that is due.
+    fn tend_nodes(&self, node: &Node) {
+        self.look_for_moved();
+
+        let Some(metadata) = self.metadata() else {
+            return;
+        };
+        let status = metadata.status();
+        if node.is_starting() {
+            self.recall_addresses(&status.members);
+        }
+        self.address_book
+            .update(self.nodes.all(), node.is_starting());
+        self.adopt_cluster_id(node);
+        let waiting = !status.members.contains(&self.me());
+        if self.nodes.waiting.swap(waiting, Ordering::AcqRel) && !waiting {
+            // What was learnt meanwhile is for the metadata to say now.
+            self.refresh_nodes(node);
+        }
+        let known = self.nodes.address(self.me());
+        if waiting || known.as_deref() != self.configured_address(self.me()) {
+            self.introduce();
+        }
+        if node.is_starting() {
+            return;
+        }
+        let nodes = self.nodes.numbers();
+        if status.leader == Some(self.me()) {
+            self.write_down_founders(node);
+            // Every node is a member of this one.
+            if let Some(change) = next_change(
+                &status,
+                &nodes,
+                nodes.len(),
+                |node| self.links.is_up(node),
+                |_| 0,
+            ) {
+                self.change("metadata", &**metadata, change);
+            }
+        }
+        for (number, group) in (1..)
+            .zip(self.groups())
+            .filter(|(_, group)| group.is_leading())
+        {
+            if node.is_up_to_date()
+                && let Some(change) = self.next_change_of(node, number)
+            {
+                self.change(&format!("group {number}"), &**group, change);
+            }
+        }
+    }
+
+    /// What is due about the members of a replica group.
+    pub(super) fn next_change_of(&self, node: &Node, number: u32) -> Option<MemberChange> {
+        let status = self.group(number)?.status();
+        let demand = self.demands(node).get(&(number - 1)).copied();
+        let size = demand.map_or(self.size_for(None), |demand| demand.size);
+        let roster = node.metadata.read().roster().clone();
+        let may_join =
+            |other: NodeId| !node.is_gone(other) && roster.may_take_in(number, CoreNodeId(other.0));
+        let load = |other| {
+            self.groups()
+                .filter(|group| group.status().members.contains(&other))
+                .count()
+        };
+        next_change(&status, &self.nodes.numbers(), size, may_join, load).or_else(|| {
+            let is_spare = spare(node.options.groups).contains(&(number - 1));
+            let has_surplus = size < self.size_for(None) && status.members.len() > size;
+            let home = demand
+                .filter(|_| is_spare && has_surplus && roster.may_let_go(number))?
+                .home;
+            let worth = |member: &NodeId| {
+                (
+                    *member == self.me() || self.serves(*member),
+                    *member == home,
+                    Some(*member) == status.leader,
+                )
+            };
+            status
+                .members
+                .iter()
+                .copied()
+                .min_by_key(worth)
+                .map(MemberChange::Remove)
+        })
+    }
+
+    /// Whether every node runs a program that understands what is written down about this one. A program of
+    /// before would leave it out, and know other nodes than the rest for ever. What was written down once,
+    /// all understood.
+    fn all_know_joining(&self, node: &Node, subject: NodeId) -> bool {
+        let others = self.nodes.numbers().into_iter();
+        let mut others = others.filter(|other| *other != self.me() && *other != subject);
+        !node.metadata.read().roster().is_empty()
+            || others.all(|other| self.links.has(other, Skill::Joining))
+    }
+
+    /// Those that the configuration names are for the metadata to know as well: nodes that join later
+    /// need not be told of all of them.
+    fn write_down_founders(&self, node: &Node) {
+        let founders: Vec<(NodeId, String)> = {
+            let metadata = node.metadata.read();
+            let roster = metadata.roster();
+            let known = self.nodes.known.read();
+            let unwritten = known.iter().filter(|(node, _)| {
+                let number = CoreNodeId(node.0);
+                !roster.has_joined(number) && !roster.has_forgotten(number)
+            });
+            unwritten.map(|(node, at)| (*node, at.clone())).collect()
+        };
+        for (founder, address) in founders {
+            node.let_in(founder, &address);
+        }
+    }
+
+    /// A leader that has to go hands over first; the next one does the rest.
+    fn change<C>(&self, what: &str, group: &dyn ReplicaGroup<C>, change: MemberChange) {
+        if change == MemberChange::Remove(self.me()) {
+            self.give_up(group);
+            return;
+        }
+        tracing::info!(
+            group = what,
+            ?change,
+            "changing the members of a replica group"
+        );
+        if let Err(error) = group.change_members(change) {
+            tracing::warn!(group = what, %error, "failed to change the members of a replica group");
+        }
+    }
+}
+
+impl Node {
+    /// Another node says where it is, which asks to be let in.
+    pub(in crate::replication) fn heard_join(&self, from: NodeId, address: &str) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let nodes = &replication.nodes;
+        // One that was forgotten a moment ago may still have its vote.
+        let is_missed = || {
+            nodes.address(from).is_none()
+                && replication.votes(from)
+                && nodes.knows(from) != Acquaintance::Forgotten
+        };
+        if nodes.waiting.load(Ordering::Acquire) || is_missed() {
+            nodes.learn(from, address);
+            return;
+        }
+        if nodes.address(from).as_deref() != Some(address) {
+            self.let_in(from, address);
+        }
+    }
+
+    /// Has it written down that a node takes part; once at a time.
+    fn let_in(&self, from: NodeId, address: &str) {
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        let understood = replication.all_know_joining(self, from);
+        if !understood || !replication.nodes.joining.lock().insert(from) {
+            return;
+        }
+        let change = MetadataChange::JoinNode {
+            node: CoreNodeId(from.0),
+            address: address.into(),
+            recall: false,
+        };
+        let me = self.me.clone();
+        tokio::spawn(async move {
+            let Some(node) = me.upgrade() else { return };
+            match node.apply(&change).await {
+                Ok(_) => tracing::info!(node = from.0, "a node joined the cluster"),
+                Err(refusal) => {
+                    tracing::warn!(node = from.0, %refusal, "failed to add a node to the cluster")
+                }
+            }
+            if let Some(replication) = &node.replication {
+                replication.nodes.joining.lock().remove(&from);
+            }
+        });
+    }
+}
+
+/// Why the nodes of the cluster stay as they are.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum RosterFault {
+    /// The node stands alone.
+    #[error(
+        "this is a standalone node: to form a cluster, set cluster.nodes, cluster.node and cluster.secret first"
+    )]
+    NoCluster,
+    /// The cluster has no such node.
+    #[error("the cluster has no node {0}")]
+    Unknown(u64),
+    /// It must be stopped before it is forgotten.
+    #[error("node {0} is running: stop it before removing it from the cluster")]
+    Running(u64),
+    /// A number or an address that no node can have.
+    #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = crate::replication::NODES_MAX)]
+    Malformed,
+    /// Some node runs a program of before.
+    #[error("a node has not been reached yet or runs an older version: start or upgrade it first")]
+    OlderProgram,
+    /// The metadata refuse, or cannot be changed.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+impl Broker {
+    /// Lets a node into the cluster; it may be started afterwards. Brings back one that was forgotten.
+    ///
+    /// # Errors
+    /// No cluster, a number or an address that cannot be, or no majority.
+    pub async fn join_node(&self, node: u64, address: &str) -> Result<(), RosterFault> {
+        let Some(replication) = &self.node().replication else {
+            return Err(RosterFault::NoCluster);
+        };
+        let host_and_port = address.rsplit_once(':');
+        let sound = host_and_port
+            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+        if !sound || !(1..=crate::replication::NODES_MAX).contains(&node) {
+            return Err(RosterFault::Malformed);
+        }
+        if !replication.all_know_joining(self.node(), NodeId(node)) {
+            return Err(RosterFault::OlderProgram);
+        }
+        let change = MetadataChange::JoinNode {
+            node: CoreNodeId(node),
+            address: address.into(),
+            recall: true,
+        };
+        self.apply(&change).await?;
+        Ok(())
+    }
+
+    /// Forgets a node that is gone for good: it is a member of nothing any more, and classic queues that
+    /// lived on it are deleted.
+    ///
+    /// # Errors
+    /// No cluster, no such node, a node that runs, or no majority.
+    // rabbitmq: forget_cluster_node
+    pub async fn forget_node(&self, node: u64) -> Result<(), RosterFault> {
+        let Some(replication) = &self.node().replication else {
+            return Err(RosterFault::NoCluster);
+        };
+        if replication.nodes.address(NodeId(node)).is_none() {
+            return Err(RosterFault::Unknown(node));
+        }
+        if self.is_up(NodeId(node)) {
+            return Err(RosterFault::Running(node));
+        }
+        if !replication.all_know_joining(self.node(), NodeId(node)) {
+            return Err(RosterFault::OlderProgram);
+        }
+        let node = CoreNodeId(node);
+        self.apply(&MetadataChange::ForgetNode { node }).await?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::Role;
+
+    use super::*;
+
+    fn led(members: &[u64]) -> GroupStatus {
+        GroupStatus {
+            role: Role::Leader,
+            leader: Some(NodeId(1)),
+            term: 1,
+            votes: true,
+            members: members.iter().copied().map(NodeId).collect(),
+            last_index: 9,
+            applied_index: 9,
+        }
+    }
+
+    fn change(members: &[u64], nodes: &[u64], size: usize) -> Option<MemberChange> {
+        let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
+        // Node 5 is away, node 2 has more to do than the others.
+        let load = |node: NodeId| usize::from(node.0 == 2);
+        next_change(&led(members), &nodes, size, |node| node.0 != 5, load)
+    }
+
+    #[test]
+    fn a_group_of_one_grows_with_the_cluster_by_who_has_least_to_do() {
+        let added = |node| Some(MemberChange::Add(NodeId(node)));
+        assert_eq!(change(&[1], &[1, 2, 3], 3), added(3));
+        assert_eq!(change(&[1, 3], &[1, 2, 3], 3), added(2));
+        assert_eq!(change(&[1, 2, 3], &[1, 2, 3, 4], 3), None);
+        assert_eq!(change(&[1], &[1, 5], 3), None);
+    }
+
+    #[test]
+    fn a_forgotten_node_leaves_its_groups_before_others_come() {
+        let removed = Some(MemberChange::Remove(NodeId(3)));
+        assert_eq!(change(&[1, 2, 3], &[1, 2, 4], 3), removed);
+        assert_eq!(change(&[1, 2, 3], &[1, 2, 4], 0), removed);
+        assert_eq!(change(&[1, 2], &[1, 2, 4], 0), None);
+    }
+}

@@ -1,0 +1,139 @@
+//! What crosses a link and what it means here, both ways.
+
+use broker_core::queue::{Consumer, DiscardCause, QueueFault, ReturnCause, Settlement};
+use bytes::Bytes;
+
+use super::protocol::{WireCause, WireConsumer, WireFault, WireMessage, WireSettlement};
+use super::protocol_key::WireKey;
+use crate::client::outbox::MessageView;
+
+impl From<&Consumer> for WireConsumer {
+    fn from(consumer: &Consumer) -> Self {
+        Self {
+            id: consumer.id.0,
+            prefetch: consumer.prefetch,
+            priority: consumer.priority,
+            exclusive: consumer.exclusive,
+            no_ack: consumer.no_ack,
+            timeout_ms: consumer.timeout_ms,
+            cancel_notify: consumer.cancel_notify,
+            paused: consumer.paused.bits(),
+        }
+    }
+}
+
+impl WireSettlement {
+    pub(super) fn of(how: Settlement) -> Self {
+        match how {
+            Settlement::Ack => Self::Ack,
+            Settlement::Requeue(cause) => Self::Requeue(WireCause::of(cause)),
+            Settlement::Discard(cause) => Self::Discard {
+                nack: cause == DiscardCause::Nack,
+            },
+        }
+    }
+
+    pub(super) fn settlement(self) -> Settlement {
+        match self {
+            Self::Ack => Settlement::Ack,
+            Self::Requeue(cause) => Settlement::Requeue(cause.cause()),
+            Self::Discard { nack: true } => Settlement::Discard(DiscardCause::Nack),
+            Self::Discard { nack: false } => Settlement::Discard(DiscardCause::Reject),
+        }
+    }
+}
+
+impl WireCause {
+    pub(super) fn of(cause: ReturnCause) -> Self {
+        match cause {
+            ReturnCause::Nack => Self::Nack,
+            ReturnCause::Reject => Self::Reject,
+            ReturnCause::Recover => Self::Recover,
+            ReturnCause::Timeout => Self::Timeout,
+            ReturnCause::ChannelClosed => Self::ChannelClosed,
+            ReturnCause::ConnectionLost | ReturnCause::NodeDown => Self::ConnectionLost,
+        }
+    }
+
+    pub(super) fn cause(self) -> ReturnCause {
+        match self {
+            Self::Nack => ReturnCause::Nack,
+            Self::Reject => ReturnCause::Reject,
+            Self::Recover => ReturnCause::Recover,
+            Self::ChannelClosed => ReturnCause::ChannelClosed,
+            Self::ConnectionLost => ReturnCause::ConnectionLost,
+            Self::Timeout => ReturnCause::Timeout,
+        }
+    }
+}
+
+impl WireFault {
+    pub(super) fn of(fault: QueueFault) -> Self {
+        match fault {
+            QueueFault::ExclusiveUse => Self::ExclusiveUse,
+            QueueFault::SingleActiveConsumerGet => Self::SingleActiveConsumerGet,
+            QueueFault::TooManyConsumers => Self::TooManyConsumers,
+            QueueFault::ConsumerExists => Self::ConsumerExists,
+            // Whoever asks again soon hears that it is gone.
+            QueueFault::BeingDeleted => Self::NotHere,
+        }
+    }
+
+    pub(super) fn fault(self) -> QueueFault {
+        match self {
+            Self::ExclusiveUse => QueueFault::ExclusiveUse,
+            Self::SingleActiveConsumerGet => QueueFault::SingleActiveConsumerGet,
+            Self::TooManyConsumers => QueueFault::TooManyConsumers,
+            Self::ConsumerExists | Self::NotHere => QueueFault::ConsumerExists,
+        }
+    }
+}
+
+impl WireMessage {
+    pub(super) fn of(view: &MessageView<'_>) -> Self {
+        Self {
+            exchange: view.exchange.to_owned(),
+            routing_key: WireKey::of(view.routing_key),
+            properties: Bytes::copy_from_slice(view.properties),
+            body: Bytes::copy_from_slice(view.body),
+        }
+    }
+
+    /// As a message that is published.
+    pub(super) fn published(&self) -> crate::format::batch::NewMessage<'_> {
+        crate::format::batch::NewMessage {
+            exchange: &self.exchange,
+            routing_key: self.routing_key.key(),
+            properties: &self.properties,
+            body: &self.body,
+            ..crate::format::batch::NewMessage::EMPTY
+        }
+    }
+
+    pub(super) fn view(&self) -> MessageView<'_> {
+        MessageView {
+            exchange: &self.exchange,
+            routing_key: self.routing_key.key(),
+            properties: &self.properties,
+            body: &self.body,
+            owner: &self.body,
+        }
+    }
+
+    pub(super) fn loaded(&self) -> crate::format::message_ref::LoadedBlob {
+        let mut blob = Vec::new();
+        crate::format::batch::put_blob(
+            &mut blob,
+            &crate::format::batch::NewMessage {
+                exchange: &self.exchange,
+                routing_key: self.routing_key.key(),
+                properties: &self.properties,
+                body: &self.body,
+                dead_lettered: false,
+                keys_replaced: false,
+                has_bcc: false,
+            },
+        );
+        crate::format::message_ref::LoadedBlob::read(blob.into())
+    }
+}

@@ -1,0 +1,69 @@
+//! A routing key on a link between nodes.
+//!
+//! Release 0.1.0 reads it as text in the escaped form (see `routing_key`), which is the key itself
+//! for nearly all keys. Any other key is sent behind a byte that no text begins with. Such a key is
+//! only stored once all nodes have `Skill::Routing`, so it never reaches a node without.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::format::routing_key::{self, RoutingKey};
+
+const RAW: u8 = 0xFF;
+
+/// Encoded as a string is: a length and the bytes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct WireKey(Bytes);
+
+impl WireKey {
+    pub(super) fn of(key: RoutingKey<'_>) -> Self {
+        let stored = key.stored;
+        let is_text = match key.is_escaped {
+            true => stored.first() != Some(&RAW),
+            false => routing_key::needs_no_escape(stored),
+        };
+        Self(match is_text {
+            true => Bytes::copy_from_slice(stored),
+            false => [&[RAW], stored].concat().into(),
+        })
+    }
+
+    pub(super) fn key(&self) -> RoutingKey<'_> {
+        match self.0.strip_prefix(&[RAW]) {
+            Some(raw) => RoutingKey::new(raw),
+            None => RoutingKey {
+                stored: &self.0,
+                is_escaped: true,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encoded(value: &impl Serialize) -> Vec<u8> {
+        postcard::to_extend(value, Vec::new()).unwrap()
+    }
+
+    #[test]
+    fn any_key_crosses_a_link_unchanged() {
+        for key in [&[0xFF; 255][..], "\u{F7E9}".as_bytes(), b"plain", b""] {
+            let bytes = encoded(&WireKey::of(RoutingKey::new(key)));
+            let read: WireKey = postcard::from_bytes(&bytes).unwrap();
+            assert_eq!(read.key().bytes(), key);
+        }
+    }
+
+    #[test]
+    fn plain_and_escaped_keys_are_the_text_of_the_first_release() {
+        let plain = WireKey::of(RoutingKey::new("žena".as_bytes()));
+        assert_eq!(encoded(&plain), encoded(&"žena"));
+        let old = encoded(&"caf\u{F7E9}");
+        let read: WireKey = postcard::from_bytes(&old).unwrap();
+        assert_eq!(read.key().bytes(), &b"caf\xe9"[..]);
+        assert_eq!(encoded(&WireKey::of(read.key())), old);
+    }
+}

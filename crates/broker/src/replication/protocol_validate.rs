@@ -1,0 +1,118 @@
+//! Checks the values in a message from another node, so that its handlers can compute with them and
+//! store them without checks of their own. A correct node stays far within these limits.
+
+use amqp::SHORT_STRING_BYTES_MAX;
+
+use super::NODES_MAX;
+use super::protocol::{Answer, Call, Wire, WireMessage};
+use crate::engine::apply::ENTRY_ID_MAX;
+
+/// The most messages or bytes that a peer may report for one queue.
+const QUEUE_COUNT_MAX: u64 = 1 << 52;
+/// The most connections, channels or consumers that a peer may report for one tenant.
+const TENANT_COUNT_MAX: u64 = 1 << 32;
+
+/// Returns whether all values of the message are within their limits.
+pub(super) fn is_valid(message: &Wire) -> bool {
+    match message {
+        Wire::Call {
+            call: Call::Attach(attach) | Call::AttachAs(attach, _),
+            ..
+        } => are_entries(&attach.held),
+        Wire::Deliver { entry, message, .. }
+        | Wire::Answered {
+            answer: Answer::Got { entry, message, .. },
+            ..
+        } => *entry <= ENTRY_ID_MAX && has_short_names(message),
+        Wire::Reply { message } | Wire::ReplyTo { message, .. } => has_short_names(message),
+        Wire::Settle { entries, .. }
+        | Wire::SettledBefore { entries, .. }
+        | Wire::InHand { entries, .. }
+        | Wire::Withdrawn { entries, .. } => are_entries(entries),
+        Wire::Extend { entry, .. } | Wire::Reason { entry, .. } => *entry <= ENTRY_ID_MAX,
+        Wire::Size {
+            messages, bytes, ..
+        } => *messages.max(bytes) <= QUEUE_COUNT_MAX,
+        Wire::Figures(queues) => queues
+            .iter()
+            .all(|(_, figures)| figures.largest() <= QUEUE_COUNT_MAX),
+        Wire::ExtendedFigures(queues) => queues.iter().all(|(_, figures, resident)| {
+            resident.iter().copied().fold(figures.largest(), u64::max) <= QUEUE_COUNT_MAX
+        }),
+        Wire::Open(tenants) => tenants.iter().all(|(_, open)| {
+            open.connections.max(open.channels).max(open.consumers) <= TENANT_COUNT_MAX
+        }),
+        Wire::Excused { nodes, .. } => nodes.iter().all(|node| *node <= NODES_MAX),
+        _ => true,
+    }
+}
+
+fn are_entries(entries: &[u64]) -> bool {
+    entries.iter().all(|entry| *entry <= ENTRY_ID_MAX)
+}
+
+fn has_short_names(message: &WireMessage) -> bool {
+    message
+        .exchange
+        .len()
+        .max(message.routing_key.key().stored.len())
+        <= SHORT_STRING_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::VhostName;
+    use broker_core::refusal::Tenant;
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::format::routing_key::RoutingKey;
+    use crate::replication::gossip::tenant_usage::Open;
+    use crate::replication::protocol::{self, WireSettlement};
+    use crate::replication::protocol_key::WireKey;
+
+    #[test]
+    fn a_message_is_read_only_if_its_values_are_within_their_limits() {
+        type Case = (u64, fn(u64) -> Wire);
+        let cases: [Case; 5] = [
+            (ENTRY_ID_MAX, |entry| Wire::SettledBefore {
+                queue: 1,
+                entries: vec![1, entry],
+                how: WireSettlement::Ack,
+            }),
+            (QUEUE_COUNT_MAX, |bytes| Wire::Size {
+                queue: 1,
+                messages: 1,
+                bytes,
+            }),
+            (TENANT_COUNT_MAX, |channels| {
+                let open = Open {
+                    channels,
+                    ..Open::default()
+                };
+                Wire::Open(vec![(Tenant::Vhost(VhostName::new("/")), open)])
+            }),
+            (NODES_MAX, |node| Wire::Excused {
+                index: 1,
+                nodes: vec![node],
+            }),
+            (255, |len| Wire::Reply {
+                message: WireMessage {
+                    exchange: String::new(),
+                    routing_key: WireKey::of(RoutingKey::new(&vec![0xFF; len as usize])),
+                    properties: Bytes::new(),
+                    body: Bytes::new(),
+                },
+            }),
+        ];
+        for (limit, message) in cases {
+            let is_read =
+                |value| protocol::read(&protocol::write(&message(value)).unwrap()).is_some();
+            assert!(
+                is_read(limit) && !is_read(limit + 1),
+                "{:?}",
+                message(limit)
+            );
+        }
+    }
+}

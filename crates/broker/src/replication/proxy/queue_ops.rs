@@ -1,0 +1,163 @@
+//! What a client asks of a queue beside its messages, done by whoever decides in it: declaring it again, deleting it on a
+//! condition, a word on a delivery. And the way back for deliveries that were late.
+//!
+//! Knows where a queue is led; not what follows there.
+
+use std::sync::Arc;
+
+use broker_core::Refusal;
+use broker_core::metadata::{MetadataChange, QueueDeletion, QueueId};
+use broker_core::queue::{EntryId, HolderId};
+
+use crate::client::channel_state::Holder;
+use crate::client::signals::Signal;
+use crate::engine::Node;
+use crate::queue::Queue;
+use crate::replication::protocol::{Answer, Call, Wire};
+use crate::replication::rpc::{CallError, Place};
+
+/// Ready messages and consumers.
+type Counts = (u64, u64);
+
+/// Does what the call says in a queue that is led here. `None` when the queue is about to go.
+pub(in crate::replication) fn count(queue: &Queue, call: &Call) -> Option<Counts> {
+    match call {
+        Call::EndIf { unused, empty } => Some(queue.end_if(*unused, *empty)),
+        Call::Declared if !queue.touch() => None,
+        _ => Some(queue.declared_counts()),
+    }
+}
+
+impl Node {
+    /// As `count`, wherever the queue is led: what a follower knows may be old.
+    async fn counts(&self, queue: &Queue, call: Call) -> Result<Option<Counts>, Refusal> {
+        match self.ask_place(queue, call.clone()).await {
+            Ok(None) => Ok(count(queue, &call)),
+            Ok(Some((_, Answer::Counts { ready, consumers }))) => Ok(Some((ready, consumers))),
+            Ok(Some(_)) | Err(CallError::Fault(_)) => Ok(None),
+            Err(CallError::Refused(refusal)) => Err(refusal),
+        }
+    }
+
+    /// A client has declared the queue, perhaps once more: its time without use begins anew.
+    pub(crate) async fn use_declared(&self, queue: &Queue) -> Result<Counts, Refusal> {
+        self.counts(queue, Call::Declared)
+            .await?
+            .ok_or_else(|| Refusal::QueueNotFound {
+                queue: queue.name.clone(),
+                vhost: queue.vhost.clone(),
+            })
+    }
+
+    /// Deletes a queue by the counts that it has now, whatever the deletion says of them; answers how many messages were
+    /// ready. Once its conditions are found to hold, nobody comes in any more.
+    pub(crate) async fn delete_queue(
+        &self,
+        queue: &Queue,
+        mut deletion: QueueDeletion,
+    ) -> Result<u64, Refusal> {
+        let (unused, empty) = (deletion.if_unused, deletion.if_empty);
+        let counts = match self.place(queue) {
+            _ if unused || empty => {
+                match self.counts(queue, Call::EndIf { unused, empty }).await? {
+                    // It is gone, and the name may be another's by now.
+                    None => return Ok(0),
+                    counts => counts,
+                }
+            }
+            // A queue whose node is dead can be deleted all the same.
+            Place::At(node) if self.is_gone(node) => None,
+            Place::Nowhere => None,
+            Place::Here | Place::At(_) => {
+                self.counts(queue, Call::Counts).await.unwrap_or_default()
+            }
+        };
+        (deletion.ready, deletion.consumers) = counts.unwrap_or_default();
+        let ready = deletion.ready;
+        let deleted = self.apply(&MetadataChange::DeleteQueue(deletion)).await;
+        if deleted.is_err() && (unused || empty) {
+            queue.stay();
+            self.say_to_leader(queue, &Wire::Stay { queue: queue.id.0 });
+        }
+        deleted.map(|_| ready)
+    }
+
+    /// Pushes the deadline of a delivery back. Answers whether the channel holds it, as far as this node knows.
+    pub(crate) fn extend(&self, queue: &Arc<Queue>, holder: HolderId, entry: EntryId) -> bool {
+        if !self.is_away(queue) {
+            return queue.extend(self, holder, entry);
+        }
+        let (holder, entry) = (holder.0, entry.0);
+        // If nobody hears it, the timeout begins anew with the next leader.
+        self.say_to_leader(
+            queue,
+            &Wire::Extend {
+                queue: queue.id.0,
+                holder,
+                entry,
+            },
+        );
+        true
+    }
+
+    /// Keeps an application's reason for a delivery. Answers whether its queue hears of it.
+    pub(crate) fn note_reason(
+        &self,
+        queue: &Queue,
+        holder: HolderId,
+        entry: EntryId,
+        reason: &str,
+    ) -> bool {
+        if !self.is_away(queue) {
+            return queue.note_reason(holder, entry, reason);
+        }
+        let (holder, entry, reason) = (holder.0, entry.0, reason.to_owned());
+        self.say_to_leader(
+            queue,
+            &Wire::Reason {
+                queue: queue.id.0,
+                holder,
+                entry,
+                reason,
+            },
+        )
+    }
+
+    fn say_to_leader(&self, queue: &Queue, errand: &Wire) -> bool {
+        matches!(self.place(queue), Place::At(node) if self.runs_errands(node) && self.say(node, errand))
+    }
+
+    /// A channel of this node kept a delivery of another node's queue for too long.
+    pub(super) fn close_late(&self, holder: HolderId, timeout_ms: u64) {
+        if let Some(holder) = self.find_holder(holder) {
+            let number = holder.number;
+            let refusal = Refusal::DeliveryTimedOut {
+                channel: number,
+                timeout_ms,
+            };
+            holder
+                .session
+                .signals
+                .send(Signal::CloseChannel { number, refusal });
+        }
+    }
+
+    /// The same where the channel stays.
+    pub(super) fn withdrawn(&self, queue: QueueId, holder: HolderId, entries: &[EntryId]) {
+        if let Some(holder) = self.find_holder(holder) {
+            holder.withdraw(queue, entries);
+            self.room_in_hand(&holder);
+        }
+    }
+
+    fn find_holder(&self, holder: HolderId) -> Option<Arc<Holder>> {
+        self.sessions.iter().find_map(|session| {
+            session
+                .channels
+                .lock()
+                .iter()
+                .find(|channel| channel.id == holder)
+                .cloned()
+        })
+    }
+}

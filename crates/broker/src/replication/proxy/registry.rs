@@ -1,0 +1,99 @@
+//! All attachments of a node, found by consumer, by queue and channel, and by connection: an ack or a close must not
+//! cost a look at thousands of other consumers.
+//!
+//! Knows whose an attachment is; not where it is attached. What an index names may be coming or going, and not be found.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use broker_core::metadata::{ConnectionId, QueueId};
+use broker_core::queue::{ConsumerId, HolderId};
+use dashmap::DashMap;
+use dashmap::iter::{Iter, IterMut};
+use dashmap::mapref::one::{Ref, RefMut};
+use parking_lot::RwLock;
+use smallvec::SmallVec;
+
+use super::consumer::Attachment;
+use crate::client::channel_state::Holder;
+
+const FIRST: ConsumerId = ConsumerId(0);
+const LAST: ConsumerId = ConsumerId(u64::MAX);
+
+type Consumers = SmallVec<[ConsumerId; 4]>;
+
+#[derive(Default)]
+pub(crate) struct Attachments {
+    by_consumer: DashMap<ConsumerId, Attachment>,
+    by_queue: RwLock<BTreeSet<(QueueId, HolderId, ConsumerId)>>,
+    by_connection: RwLock<BTreeSet<(ConnectionId, ConsumerId)>>,
+}
+
+impl Attachments {
+    pub(in crate::replication) fn insert(&self, consumer: ConsumerId, attachment: Attachment) {
+        let Attachment { queue, holder, .. } = &attachment;
+        self.by_queue
+            .write()
+            .insert((queue.id, holder.id, consumer));
+        self.by_connection
+            .write()
+            .insert((holder.session.id, consumer));
+        self.by_consumer.insert(consumer, attachment);
+    }
+
+    pub(in crate::replication) fn remove(&self, consumer: ConsumerId) -> Option<Attachment> {
+        let (_, attachment) = self.by_consumer.remove(&consumer)?;
+        let Attachment { queue, holder, .. } = &attachment;
+        self.by_queue
+            .write()
+            .remove(&(queue.id, holder.id, consumer));
+        self.by_connection
+            .write()
+            .remove(&(holder.session.id, consumer));
+        Some(attachment)
+    }
+
+    pub(in crate::replication) fn get(
+        &self,
+        consumer: &ConsumerId,
+    ) -> Option<Ref<'_, ConsumerId, Attachment>> {
+        self.by_consumer.get(consumer)
+    }
+
+    pub(in crate::replication) fn get_mut(
+        &self,
+        consumer: &ConsumerId,
+    ) -> Option<RefMut<'_, ConsumerId, Attachment>> {
+        self.by_consumer.get_mut(consumer)
+    }
+
+    pub(in crate::replication) fn iter(&self) -> Iter<'_, ConsumerId, Attachment> {
+        self.by_consumer.iter()
+    }
+
+    pub(in crate::replication) fn iter_mut(&self) -> IterMut<'_, ConsumerId, Attachment> {
+        self.by_consumer.iter_mut()
+    }
+
+    /// The consumers that these channels have at a queue.
+    pub(super) fn at_queue(&self, queue: QueueId, holders: RangeInclusive<HolderId>) -> Consumers {
+        let keys = (queue, *holders.start(), FIRST)..=(queue, *holders.end(), LAST);
+        let index = self.by_queue.read();
+        index.range(keys).map(|(.., consumer)| *consumer).collect()
+    }
+
+    pub(super) fn of_connection(&self, connection: ConnectionId) -> Consumers {
+        let index = self.by_connection.read();
+        let own = index.range((connection, FIRST)..=(connection, LAST));
+        own.map(|(_, consumer)| *consumer).collect()
+    }
+
+    pub(crate) fn of_channel(&self, holder: &Holder) -> Consumers {
+        let mut consumers = self.of_connection(holder.session.id);
+        consumers.retain(|consumer| {
+            self.get(consumer)
+                .is_some_and(|own| own.holder.id == holder.id)
+        });
+        consumers
+    }
+}

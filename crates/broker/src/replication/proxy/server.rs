@@ -1,0 +1,711 @@
+//! Clients of other nodes at the queues that this node decides in.
+//!
+//! A channel of another node is a guest here: a holder whose outbox leads to its node. Deliveries
+//! carry the entry's number in place of a delivery tag, which the channel's own node gives.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use amqp::{Table, Value};
+use broker_core::flow::ClientFlow;
+use broker_core::metadata::{ConnectionId, QueueId};
+use broker_core::queue::{
+    Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnCause, TimedOut, TimeoutAction,
+};
+use broker_core::{ConsumerTag, UserName, VhostName};
+use bytes::Bytes;
+use cluster::{Acquaintance, NodeId, Service, Skill};
+use dashmap::DashMap;
+use rand::seq::SliceRandom;
+use tokio::time::Instant;
+
+use crate::base::clock;
+use crate::client::channel_state::Holder;
+use crate::client::outbox::{OUTBOX_MARK, Outbox, Outgoing};
+use crate::engine::Node;
+use crate::format::batch::Blob;
+use crate::queue::{After, Fetched, Queue};
+use crate::replication::Replication;
+use crate::replication::protocol::{self, Answer, Attach, Call, Wire, WireFault, WireMessage};
+use crate::replication::rpc::Place;
+use crate::session::{GUEST_MECHANISM, SessionOptions, SessionShared};
+
+/// How often other nodes hear, at most, what tenants with limits have open here.
+const TENANTS_EVERY: Duration = Duration::from_millis(250);
+
+/// Guests by the number of their channel.
+#[derive(Default)]
+pub(in crate::replication) struct Guests {
+    holders: DashMap<HolderId, (NodeId, Arc<Holder>)>,
+}
+
+/// The way from a queue to a channel of another node.
+struct GuestOutbox {
+    node: Weak<Node>,
+    to: NodeId,
+}
+
+impl Outbox for GuestOutbox {
+    fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
+        let Some(node) = self.node.upgrade() else {
+            return 0;
+        };
+        for outgoing in out {
+            let message = match outgoing {
+                Outgoing::Deliver {
+                    consumer_tag,
+                    delivery_tag,
+                    redelivered,
+                    message,
+                } => consumer_tag.parse().ok().map(|consumer| Wire::Deliver {
+                    consumer,
+                    entry: *delivery_tag,
+                    redelivered: *redelivered,
+                    message: WireMessage::of(message),
+                }),
+                Outgoing::CancelConsumer { consumer_tag } => consumer_tag
+                    .parse()
+                    .ok()
+                    .map(|consumer| Wire::Cancelled { consumer }),
+                // Publishes of guests are answered on their own node.
+                Outgoing::Ack { .. }
+                | Outgoing::Nack { .. }
+                | Outgoing::Return { .. }
+                | Outgoing::ReturnFull { .. }
+                | Outgoing::CommitOk => None,
+            };
+            if let Some(message) = message
+                && !node.say(self.to, &message)
+            {
+                tracing::debug!(
+                    node = self.to.0,
+                    "failed to send a delivery to another node: the connection is down"
+                );
+            }
+        }
+        match &node.replication {
+            Some(replication) => replication.links.waiting_bytes(self.to),
+            None => 0,
+        }
+    }
+}
+
+impl Guests {
+    fn of(&self, node: &Node, from: NodeId, holder: HolderId, channel: u16) -> Arc<Holder> {
+        let make = || {
+            let mut capabilities = Table::new();
+            capabilities.insert("consumer_cancel_notify", Value::Bool(true));
+            let mut properties = Table::new();
+            properties.insert("capabilities", Value::Table(capabilities));
+            let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+            let options = SessionOptions {
+                user: UserName::new(""),
+                vhost: VhostName::new(""),
+                peer: nowhere,
+                local: nowhere,
+                client_properties: properties,
+                outbox: Arc::new(GuestOutbox {
+                    node: node.me.clone(),
+                    to: from,
+                }),
+                channel_max: 0,
+                frame_max: 0,
+                heartbeat_s: 0,
+                mechanism: GUEST_MECHANISM.to_owned(),
+                tls: None,
+            };
+            let id = ConnectionId(holder.0);
+            // The node that has the client's socket pulls its levers.
+            let client = ClientFlow::default();
+            let memory = node.flow.memory.connection();
+            let opened = clock::now().0;
+            let session = Arc::new(SessionShared::new(id, options, opened, client, memory));
+            let bounds = node.flow.options.bounds;
+            (
+                from,
+                Arc::new(Holder::new(holder, channel, session, bounds)),
+            )
+        };
+        self.holders.entry(holder).or_insert_with(make).1.clone()
+    }
+
+    /// Guests whose link had no room, and has now.
+    fn resume(&self, node: &Node) {
+        let Some(replication) = &node.replication else {
+            return;
+        };
+        let mut guests: Vec<_> = self
+            .holders
+            .iter()
+            .map(|guest| guest.value().clone())
+            .collect();
+        // The first may take all the room.
+        guests.shuffle(&mut rand::rng());
+        for (at, guest) in guests {
+            if replication.links.waiting_bytes(at) <= OUTBOX_MARK / 2 {
+                guest.session.resume_waiting(node);
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Does what is due for guests and attachments. Called by the ticker.
+    pub(crate) fn tend_links(self: &Arc<Self>) {
+        if let Some(replication) = &self.replication {
+            replication.inward.resume(self);
+            self.tend_attachments();
+            self.answer_roll_calls();
+            self.tend_roll_calls();
+            self.tend_withheld();
+            self.tend_settled();
+            self.tend_sizes();
+            self.tend_figures();
+            self.tend_alarms();
+            self.tend_knowledge();
+            match self.maintenance.is_drained() {
+                // An election may have chosen it.
+                true => drop(replication.give_up_leading()),
+                false => replication.tend_balance(),
+            }
+            self.tell_tenants(replication);
+        }
+    }
+
+    /// Tells the others what tenants with limits have open here, when that is due.
+    fn tell_tenants(&self, replication: &Replication) {
+        let now = Instant::now();
+        {
+            let mut told = replication.tenants_told.lock();
+            if told.is_some_and(|last| now < last + TENANTS_EVERY) {
+                return;
+            }
+            *told = Some(now);
+        }
+        let Some(open) = self.tenants_news() else {
+            return;
+        };
+        let message = Wire::Open(open);
+        for node in self.other_nodes() {
+            // One that is away is told when it is back.
+            if replication.links.has(node, Skill::Joining) {
+                self.say(node, &message);
+            }
+        }
+    }
+
+    /// If it was a guest that kept deliveries for too long, its own node takes them back or closes its channel. To be called
+    /// before they are delivered again.
+    pub(crate) fn tell_late(&self, queue: QueueId, late: &TimedOut) {
+        let guests = self.replication.as_ref().map(|own| &own.inward.holders);
+        let Some(at) = guests.and_then(|all| Some(all.get(&late.holder)?.0)) else {
+            return;
+        };
+        let (holder, timeout_ms) = (late.holder.0, late.timeout_ms);
+        let word = match late.action != TimeoutAction::CloseChannel && self.runs_errands(at) {
+            true => Wire::Withdrawn {
+                queue: queue.0,
+                holder,
+                entries: late.entries.iter().map(|entry| entry.0).collect(),
+            },
+            false => Wire::TimedOut { holder, timeout_ms },
+        };
+        self.say(at, &word);
+    }
+
+    pub(in crate::replication) fn guest(
+        &self,
+        from: NodeId,
+        holder: u64,
+        channel: u16,
+    ) -> Option<Arc<Holder>> {
+        let replication = self.replication.as_ref()?;
+        let holder = HolderId(holder);
+        Some(replication.inward.of(self, from, holder, channel))
+    }
+
+    /// Its node lets a consumer go on: it does when the link has room.
+    fn resume_guest(&self, queue: &Arc<Queue>, consumer: ConsumerId, why: Pause) {
+        let guest = queue.with_state(|state| {
+            let guest = state
+                .clients
+                .holders
+                .get(&state.machine.holder_of(consumer)?)?;
+            state.machine.pause(consumer, guest.session.lack_of_room());
+            Some(guest.clone())
+        });
+        queue.resume(self, consumer, why);
+        if let Some(guest) = guest {
+            guest.session.wait_for_room(queue.clone(), consumer);
+            guest.session.resume_waiting(self);
+        }
+    }
+
+    /// The queue, if this node decides in it.
+    fn led(&self, queue: u64) -> Option<Arc<Queue>> {
+        let queue = self.queue(QueueId(queue))?;
+        let is_ending = self.replication.as_ref()?.is_ending.load(Ordering::Acquire);
+        (self.place(&queue) == Place::Here && !is_ending).then_some(queue)
+    }
+
+    fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
+        if let Call::Purge = call
+            && let Some(queue) = self.led(queue)
+        {
+            return self.purge_for(from, number, queue);
+        }
+        let answer = self.answer_call(from, queue, call);
+        self.say(from, &Wire::Answered { number, answer });
+    }
+
+    /// All groups' heartbeats come over the same link: it must wait neither for a long purge nor for its commit.
+    fn purge_for(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
+        let Some(node) = self.me.upgrade() else {
+            return;
+        };
+        tokio::spawn(async move {
+            let answer = match node.purge(&queue).await {
+                Ok(messages) => Answer::Purged { messages },
+                Err(_) => Answer::Fault(WireFault::NotHere),
+            };
+            node.say(from, &Wire::Answered { number, answer });
+        });
+    }
+
+    fn answer_call(&self, from: NodeId, queue: u64, call: Call) -> Answer {
+        if let Call::Copy = call {
+            return self.answer_copy(from, queue);
+        }
+        let Some(queue) = self.led(queue) else {
+            return Answer::Fault(WireFault::NotHere);
+        };
+        match call {
+            Call::Counts | Call::Declared | Call::EndIf { .. } => {
+                match crate::replication::proxy::queue_ops::count(&queue, &call) {
+                    Some((ready, consumers)) => Answer::Counts { ready, consumers },
+                    // Whoever asks again soon hears that it is gone.
+                    None => Answer::Fault(WireFault::NotHere),
+                }
+            }
+            Call::Copy => self.answer_copy(from, queue.id.0),
+            // These take their time, and are answered by others.
+            Call::Tell(_) | Call::Purge | Call::Backup { .. } => Answer::Fault(WireFault::NotHere),
+            // Asked again soon.
+            Call::Get { .. } if self.withholds(queue.lane) || self.is_starting() => {
+                Answer::Fault(WireFault::NotHere)
+            }
+            Call::Get { holder, no_ack } => self.guest_get(from, &queue, holder, no_ack),
+            Call::Attach(attach) => {
+                self.guest_attach(from, &queue, &attach, attach.consumer.id.to_string())
+            }
+            Call::AttachAs(attach, tag) => self.guest_attach(from, &queue, &attach, tag),
+        }
+    }
+
+    fn answer_copy(&self, from: NodeId, queue: u64) -> Answer {
+        let replication = self.replication.as_ref();
+        let is_extended = replication.is_some_and(|own| own.links.has(from, Skill::ExtendedStats));
+        let queue = self.queue(QueueId(queue));
+        match queue.and_then(|queue| self.copy_of(&queue)) {
+            Some(copy) if is_extended => Answer::ExtendedCopy {
+                term: copy.term,
+                last_index: copy.last_index,
+                commit_index: copy.commit_index,
+                applied_index: copy.applied_index,
+                saved_index: copy.saved_index,
+                messages: copy.messages,
+                votes: copy.votes,
+            },
+            Some(copy) => Answer::Copy {
+                term: copy.term,
+                last_index: copy.last_index,
+                applied_index: copy.applied_index,
+                saved_index: copy.saved_index,
+                messages: copy.messages,
+                votes: copy.votes,
+            },
+            None => Answer::Fault(WireFault::NotHere),
+        }
+    }
+
+    fn guest_get(&self, from: NodeId, queue: &Arc<Queue>, holder: u64, no_ack: bool) -> Answer {
+        let Some(guest) = self.guest(from, holder, 0) else {
+            return Answer::Fault(WireFault::NotHere);
+        };
+        if queue.counts().ready > 0
+            && let Some(group) = queue.wants_first_mark(self)
+        {
+            self.groups.hurry(group);
+            // Asked again soon.
+            return Answer::Fault(WireFault::NotHere);
+        }
+        let mut after = After::default();
+        queue.touch();
+        let got = queue.get(self, &guest, no_ack, &mut after);
+        self.carry_out(queue, after);
+        match got {
+            Err(fault) => Answer::Fault(WireFault::of(fault)),
+            Ok(None) => Answer::Empty,
+            Ok(Some(Fetched { got, loaded })) => {
+                let Some(blob): Option<Blob<'_>> = loaded.blob() else {
+                    return Answer::Empty;
+                };
+                let shown =
+                    crate::queue::deliver::shown_properties(queue.kind, &got.delivery, &blob);
+                let mut view = blob.view(loaded.owner());
+                if let Some(properties) = &shown {
+                    view.properties = properties;
+                }
+                Answer::Got {
+                    entry: got.delivery.entry.0,
+                    redelivered: got.delivery.redelivered,
+                    ready_left: got.ready_left,
+                    message: WireMessage::of(&view),
+                }
+            }
+        }
+    }
+
+    fn guest_attach(
+        &self,
+        from: NodeId,
+        queue: &Arc<Queue>,
+        attach: &Attach,
+        tag: String,
+    ) -> Answer {
+        let Attach {
+            holder,
+            channel,
+            consumer,
+            held,
+        } = attach;
+        let Some(guest) = self.guest(from, *holder, *channel) else {
+            return Answer::Fault(WireFault::NotHere);
+        };
+        if let Some(group) = queue.wants_first_mark(self) {
+            self.groups.hurry(group);
+        }
+        let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
+        let consumer = Consumer {
+            id: ConsumerId(consumer.id),
+            holder: guest.id,
+            tag: ConsumerTag::new(tag),
+            prefetch: consumer.prefetch,
+            priority: consumer.priority,
+            exclusive: consumer.exclusive,
+            no_ack: consumer.no_ack,
+            timeout_ms: consumer.timeout_ms,
+            cancel_notify: consumer.cancel_notify,
+            paused: Pause::from_bits(consumer.paused),
+        };
+        let mut after = After::default();
+        let taken = queue.take_back(self, &guest, consumer, &held, &mut after);
+        self.carry_out(queue, after);
+        match taken {
+            Ok(()) => Answer::Attached,
+            Err(fault) => Answer::Fault(WireFault::of(fault)),
+        }
+    }
+
+    fn hear(&self, from: NodeId, message: Wire) {
+        match message {
+            Wire::Call {
+                number,
+                call: Call::Tell(question),
+                ..
+            } => self.enquired(from, number, question),
+            Wire::Call {
+                number,
+                call: Call::Backup { id, step },
+                ..
+            } => self.backup_step_for(from, number, id, step),
+            Wire::Call {
+                number,
+                queue,
+                call,
+            } => self.called(from, number, queue, call),
+            Wire::Answered { number, answer } => {
+                if let Some(replication) = &self.replication {
+                    replication.calls.answered(number, answer);
+                }
+            }
+            Wire::Cancel { queue, consumer } => {
+                if let Some(queue) = self.led(queue) {
+                    let mut after = After::default();
+                    queue.remove_consumer(self, ConsumerId(consumer), &mut after);
+                    self.carry_out(&queue, after);
+                }
+            }
+            Wire::Settle {
+                queue,
+                holder,
+                entries,
+                how,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
+                    let mut after = After::default();
+                    let how = how.settlement();
+                    queue.settle_here(self, HolderId(holder), &entries, how, &mut after);
+                    self.carry_out(&queue, after);
+                }
+            }
+            Wire::Detach {
+                queue,
+                holder,
+                cause,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    self.end_guest(&queue, HolderId(holder), cause.cause());
+                }
+            }
+            Wire::Pause {
+                queue,
+                consumer,
+                why,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    queue.pause(ConsumerId(consumer), Pause::from_bits(why));
+                }
+            }
+            Wire::Resume {
+                queue,
+                consumer,
+                why,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    self.resume_guest(&queue, ConsumerId(consumer), Pause::from_bits(why));
+                }
+            }
+            Wire::Deliver {
+                consumer,
+                entry,
+                redelivered,
+                message,
+            } => self.delivered(
+                from,
+                (ConsumerId(consumer), EntryId(entry)),
+                redelivered,
+                &message,
+            ),
+            Wire::Cancelled { consumer } => self.cancelled(ConsumerId(consumer)),
+            Wire::TimedOut { holder, timeout_ms } => self.close_late(HolderId(holder), timeout_ms),
+            Wire::Withdrawn {
+                queue,
+                holder,
+                entries,
+            } => {
+                let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
+                self.withdrawn(QueueId(queue), HolderId(holder), &entries);
+            }
+            Wire::Extend {
+                queue,
+                holder,
+                entry,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    queue.extend(self, HolderId(holder), EntryId(entry));
+                }
+            }
+            Wire::Reason {
+                queue,
+                holder,
+                entry,
+                reason,
+            } => {
+                if let Some(queue) = self.led(queue) {
+                    queue.note_reason(HolderId(holder), EntryId(entry), &reason);
+                }
+            }
+            Wire::Stay { queue } => self.led(queue).iter().for_each(|queue| queue.stay()),
+            Wire::Blocked { queue, reports } => {
+                if let Some(queue) = self.led(queue) {
+                    queue.on_blocked_channels(self, from.0, reports);
+                }
+            }
+            Wire::Granted {
+                queue,
+                grants,
+                leader,
+            } => {
+                if let Some(queue) = self.queue(QueueId(queue)) {
+                    queue.on_grants(self, &grants, leader);
+                }
+            }
+            Wire::Renew => {
+                self.unsettle(from);
+                self.begin_anew(from);
+                // Its link has just come up: what it had answered before found no way.
+                self.give_up_published(from);
+            }
+            Wire::RenewGroup { stream } => self.unsettle_group(storage::StreamId(stream), from),
+            Wire::Publish { number, batch } => self.publish_for(from, number, &batch),
+            Wire::Published { number, refused } => self.away_published(number, &refused),
+            Wire::Open(open) => self.elsewhere.hear(from, open),
+            Wire::RollCall { group } => self.heard_roll_call(from, group),
+            Wire::Present { group } => self.heard_present(from, group),
+            Wire::SettledBefore {
+                queue,
+                entries,
+                how,
+            } => {
+                let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
+                self.settled_before(QueueId(queue), &entries, how.settlement());
+            }
+            Wire::InHand {
+                queue,
+                holder,
+                channel,
+                entries,
+            } => {
+                if self.led(queue).is_some() {
+                    let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
+                    let holder = (HolderId(holder), channel);
+                    self.guest_holds(from, QueueId(queue), holder, &entries);
+                }
+            }
+            Wire::Mark { group, mark } => self.mark_log(from, group, mark),
+            Wire::Marked { group, mark } => {
+                if let Some(replication) = &self.replication {
+                    replication.settled.logged(group, mark);
+                }
+            }
+            Wire::Size {
+                queue,
+                messages,
+                bytes,
+            } => self.heard_size(QueueId(queue), messages, bytes),
+            Wire::Figures(figures) => {
+                if let Some(replication) = &self.replication {
+                    replication.hearsay.hear(from, figures);
+                }
+            }
+            Wire::ExtendedFigures(figures) => {
+                if let Some(replication) = &self.replication {
+                    replication.hearsay.hear_extended(from, figures);
+                }
+            }
+            Wire::Applied { index } => self.wait_no_more([from], index),
+            Wire::Excused { index, nodes } => {
+                self.wait_no_more(nodes.into_iter().map(NodeId), index)
+            }
+            Wire::HowFar { asked_ms } => self.asked_how_far(from, asked_ms),
+            Wire::SoFar {
+                asked_ms,
+                last_index,
+            } => self.heard_how_far(from, asked_ms, last_index),
+            Wire::Reply { message } => self.heard_reply(&message),
+            Wire::ReplyTo { name, message } => {
+                self.replies.deliver_here(self, &name, &message.published())
+            }
+            Wire::Alarms { memory, disk } => self.heard_alarms(from, memory, disk),
+            Wire::Maintenance { is_drained } => {
+                if let Some(replication) = &self.replication {
+                    replication.heard_maintenance(from, is_drained);
+                }
+            }
+            Wire::Rebalance => {
+                if let Some(replication) = &self.replication {
+                    replication.balance_now();
+                }
+            }
+        }
+    }
+
+    /// One way of the link to the node is new: what was said before may not have arrived.
+    fn begin_anew(&self, node: NodeId) {
+        if let Some(replication) = &self.replication {
+            replication.told.forget(node);
+        }
+        self.answer_anew(node);
+        self.ways_changed();
+    }
+
+    fn end_guest(&self, queue: &Arc<Queue>, holder: HolderId, cause: ReturnCause) {
+        let mut after = After::default();
+        queue.detach(self, holder, cause, &mut after);
+        self.carry_out(queue, after);
+        if let Some(replication) = &self.replication {
+            // No other queue has it.
+            let guests = &replication.inward.holders;
+            guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
+        }
+    }
+}
+
+impl Service for Node {
+    fn message(&self, from: NodeId, message: Bytes) {
+        match protocol::read(&message) {
+            Some(message) => self.hear(from, message),
+            None => tracing::error!(
+                node = from.0,
+                "failed to decode a cluster message from another node"
+            ),
+        }
+    }
+
+    fn knows(&self, node: NodeId) -> Acquaintance {
+        let replication = self.replication.as_ref();
+        replication.map_or(Acquaintance::Stranger, |own| own.acquaintance(node))
+    }
+
+    fn join(&self, node: NodeId, address: &str) {
+        self.heard_join(node, address);
+    }
+
+    fn drained(&self) {
+        if let Some(replication) = &self.replication {
+            replication.inward.resume(self);
+        }
+    }
+
+    fn up(&self, node: NodeId) {
+        if let Some(replication) = &self.replication {
+            replication.introduce();
+            replication.hearsay.tell_again();
+            self.elsewhere.tell_again();
+        }
+        self.unsettle(node);
+        self.say(node, &Wire::Renew);
+        self.begin_anew(node);
+        self.tell_alarms(node);
+        self.tell_maintenance(node);
+    }
+
+    fn down(&self, node: NodeId) {
+        self.unsettle(node);
+        self.elsewhere.forget(node);
+        self.give_up_published(node);
+        let Some(replication) = &self.replication else {
+            return;
+        };
+        replication.told.forget(node);
+        self.flow.alarms.set_elsewhere(node.0, false, false);
+        replication.hearsay.forget(node);
+        let gone: BTreeSet<HolderId> = replication
+            .inward
+            .holders
+            .iter()
+            .filter(|guest| guest.value().0 == node)
+            .map(|guest| *guest.key())
+            .collect();
+        if gone.is_empty() {
+            return;
+        }
+        for queue in self.all_queues() {
+            let own: BTreeSet<HolderId> = queue.with_state(|state| {
+                let holders = state.clients.holders.keys().copied();
+                holders.filter(|holder| gone.contains(holder)).collect()
+            });
+            for holder in own {
+                self.end_guest(&queue, holder, ReturnCause::NodeDown);
+            }
+        }
+        for holder in gone {
+            replication.inward.holders.remove(&holder);
+        }
+    }
+}

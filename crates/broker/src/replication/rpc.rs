@@ -1,0 +1,297 @@
+//! Calls to the node that decides in a queue: found by who leads its group, and looked for as long as nobody
+//! does.
+//!
+//! Knows nodes, calls and answers; not consumers, which stay where they are attached (`attachment`).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_core::Refusal;
+use broker_core::metadata::QueueId;
+use broker_core::queue::{EntryId, QueueFault};
+use bytes::Bytes;
+use cluster::{CallNumbers, NodeId, Skill};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::protocol::{self, Answer, Call, Wire, WireFault, WireMessage};
+use crate::base::limits::REMOTE_CALL_MS_MAX;
+use crate::base::offload;
+use crate::client::channel_state::Holder;
+use crate::client::outbox::MessageView;
+use crate::engine::Node;
+use crate::format::batch::NewMessage;
+use crate::format::routing_key::RoutingKey;
+use crate::log::{Commitment, ENDS_LOOK, LOCAL_LANE};
+use crate::queue::{Lane, Queue};
+
+/// How soon a leader is looked for again: at first it has most likely not heard yet of a queue that is new.
+const SEARCH_AFTER_MIN: Duration = Duration::from_millis(1);
+const SEARCH_AFTER_MAX: Duration = Duration::from_millis(50);
+
+/// Which node decides in a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// This one.
+    Here,
+    /// That one.
+    At(NodeId),
+    /// Nobody at the moment.
+    Nowhere,
+}
+
+/// What this node waits for from others.
+#[derive(Default)]
+pub(super) struct Calls {
+    numbers: CallNumbers,
+    waiting: Mutex<HashMap<u64, (NodeId, oneshot::Sender<Answer>)>>,
+}
+
+impl Calls {
+    pub(super) fn answered(&self, number: u64, answer: Answer) {
+        if let Some((_, waiting)) = self.waiting.lock().remove(&number) {
+            // Whoever asked may have given up.
+            let _ = waiting.send(answer);
+        }
+    }
+
+    pub(super) fn give_up(&self, node: NodeId) {
+        self.waiting.lock().retain(|_, (at, _)| *at != node);
+    }
+}
+
+/// A message that another node's queue gave to `basic.get`.
+pub(crate) struct RemoteGot {
+    pub(crate) entry: EntryId,
+    pub(crate) redelivered: bool,
+    pub(crate) ready_left: u64,
+    pub(crate) message: crate::format::message_ref::LoadedBlob,
+}
+
+/// Why a call came to nothing.
+pub(crate) enum CallError {
+    Fault(QueueFault),
+    Refused(Refusal),
+}
+
+fn leaderless(queue: &Queue) -> Refusal {
+    let Queue { name, vhost, .. } = queue;
+    let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");
+    Refusal::NoMajority { what: what.into() }
+}
+
+impl Node {
+    /// Which node decides in the queue.
+    pub(crate) fn place(&self, queue: &Queue) -> Place {
+        let Some(replication) = &self.replication else {
+            return Place::Here;
+        };
+        match queue.lane {
+            Lane::Group(LOCAL_LANE) | Lane::Inline => Place::Here,
+            Lane::Away(_) => Place::At(NodeId(queue.home.0)),
+            Lane::Group(group) => match replication.group(group) {
+                Some(group) if group.is_leading() => Place::Here,
+                Some(group) => match group.leader() {
+                    Some(leader) if leader != replication.me() => Place::At(leader),
+                    _ => Place::Nowhere,
+                },
+                None => Place::Nowhere,
+            },
+        }
+    }
+
+    /// Whether another node decides in the queue, or none.
+    pub(crate) fn is_away(&self, queue: &Queue) -> bool {
+        self.replication.is_some() && self.place(queue) != Place::Here
+    }
+
+    pub(super) fn say(&self, to: NodeId, message: &Wire) -> bool {
+        let (Some(replication), Some(bytes)) = (&self.replication, protocol::write(message)) else {
+            return false;
+        };
+        replication.links.message(to, &bytes)
+    }
+
+    pub(super) fn runs_errands(&self, node: NodeId) -> bool {
+        self.replication
+            .as_ref()
+            .is_some_and(|own| own.links.has(node, Skill::Errands))
+    }
+
+    pub(super) async fn ask(&self, to: NodeId, queue: QueueId, call: Call) -> Option<Answer> {
+        let patience = Duration::from_millis(REMOTE_CALL_MS_MAX);
+        self.ask_within(to, queue, call, patience).await
+    }
+
+    pub(super) async fn ask_within(
+        &self,
+        to: NodeId,
+        queue: QueueId,
+        call: Call,
+        patience: Duration,
+    ) -> Option<Answer> {
+        let calls = &self.replication.as_ref()?.calls;
+        let call = match call {
+            Call::Declared | Call::EndIf { .. } if !self.runs_errands(to) => Call::Counts,
+            Call::AttachAs(attach, _) if !self.runs_errands(to) => Call::Attach(attach),
+            call => call,
+        };
+        let number = calls.numbers.draw();
+        let (answer, answered) = oneshot::channel();
+        calls.waiting.lock().insert(number, (to, answer));
+        let queue = queue.0;
+        let asked = self.say(
+            to,
+            &Wire::Call {
+                number,
+                queue,
+                call,
+            },
+        );
+        let answer = match asked {
+            true => timeout(patience, answered).await.ok().and_then(Result::ok),
+            false => None,
+        };
+        calls.waiting.lock().remove(&number);
+        answer
+    }
+
+    /// Hands a direct reply to the node of its requester. Nobody is told about one that is lost.
+    pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
+        let links = self.replication.as_ref().map(|own| &own.links);
+        let takes_name = links.is_some_and(|links| links.has(to, Skill::Routing));
+        let owner = Bytes::copy_from_slice(reply.body);
+        let message = WireMessage::of(&MessageView {
+            exchange: reply.exchange,
+            // An earlier release finds the requester by the key.
+            routing_key: match takes_name {
+                true => reply.routing_key,
+                false => RoutingKey::new(name.as_bytes()),
+            },
+            properties: reply.properties,
+            body: &owner,
+            owner: &owner,
+        });
+        let reply = match takes_name {
+            true => Wire::ReplyTo {
+                name: name.to_owned(),
+                message,
+            },
+            false => Wire::Reply { message },
+        };
+        self.say(to, &reply);
+    }
+
+    pub(super) fn heard_reply(&self, message: &WireMessage) {
+        let reply = message.published();
+        if let Ok(name) = str::from_utf8(&reply.routing_key.bytes()) {
+            self.replies.deliver_here(self, name, &reply);
+        }
+    }
+
+    /// Asks whoever decides in the queue, and looks for it as long as nobody does. Answers who it was in the
+    /// end, and what it said; `None` when it is this node.
+    pub(super) async fn ask_place(
+        &self,
+        queue: &Queue,
+        call: Call,
+    ) -> Result<Option<(NodeId, Answer)>, CallError> {
+        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
+        let is_get = matches!(call, Call::Get { .. });
+        let mut pause = SEARCH_AFTER_MIN;
+        loop {
+            match self.place(queue) {
+                // What somebody else has in hand must not be got.
+                Place::Here if is_get && self.withholds(queue.lane) => {}
+                Place::Here => return Ok(None),
+                Place::At(node) => match self.ask(node, queue.id, call.clone()).await {
+                    Some(Answer::Fault(WireFault::NotHere)) | None => {}
+                    Some(Answer::Fault(fault)) => return Err(CallError::Fault(fault.fault())),
+                    Some(answer) => return Ok(Some((node, answer))),
+                },
+                Place::Nowhere => {}
+            }
+            if self.queue(queue.id).is_none() {
+                return Err(CallError::Fault(QueueFault::BeingDeleted));
+            }
+            // rabbitmq: a queue with one home is away with it, and nobody waits for that.
+            if let (Lane::Away(_), Some(replication)) = (queue.lane, &self.replication)
+                && let home = NodeId(queue.home.0)
+                && !replication.links.is_up(home)
+            {
+                return Err(CallError::Refused(Refusal::QueueDown {
+                    node: replication.name_of(home).into(),
+                    queue: queue.name.clone(),
+                    vhost: queue.vhost.clone(),
+                }));
+            }
+            if Instant::now() >= end {
+                return Err(CallError::Refused(leaderless(queue)));
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(SEARCH_AFTER_MAX);
+        }
+    }
+
+    /// Purges a queue, wherever it is led.
+    pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
+        loop {
+            match self.ask_place(queue, Call::Purge).await {
+                Ok(Some((_, Answer::Purged { messages }))) => return Ok(messages),
+                Ok(Some(_)) | Err(CallError::Fault(_)) => return Ok(0),
+                Err(CallError::Refused(refusal)) => return Err(refusal),
+                Ok(None) => {}
+            }
+            let messages = offload::in_place(queue.counts().messages(), || queue.purge(self));
+            // Else it may have stopped halfway, and the next leader does the rest.
+            if !self.is_away(queue) {
+                return self.commit_ends(queue).await.map(|()| messages);
+            }
+        }
+    }
+
+    /// Returns when a majority knows of all that has left the queue so far.
+    async fn commit_ends(&self, queue: &Queue) -> Result<(), Refusal> {
+        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
+        if let Lane::Group(group) = queue.lane
+            && let Some(lot) = self.groups.open_ends(group)
+        {
+            while self.groups.commitment(group, lot) != Commitment::Committed {
+                if Instant::now() >= end {
+                    return Err(leaderless(queue));
+                }
+                sleep(ENDS_LOOK).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a message from a queue that is led elsewhere. The outer `None` says that it is led
+    /// here.
+    pub(crate) async fn get_away(
+        &self,
+        queue: &Queue,
+        holder: &Arc<Holder>,
+        no_ack: bool,
+    ) -> Result<Option<Option<RemoteGot>>, CallError> {
+        let holder = holder.id.0;
+        let answer = self.ask_place(queue, Call::Get { holder, no_ack }).await?;
+        Ok(match answer.map(|(_, answer)| answer) {
+            None => None,
+            Some(Answer::Got {
+                entry,
+                redelivered,
+                ready_left,
+                message,
+            }) => Some(Some(RemoteGot {
+                entry: EntryId(entry),
+                redelivered,
+                ready_left,
+                message: message.loaded(),
+            })),
+            Some(_) => Some(None),
+        })
+    }
+}

@@ -1,0 +1,360 @@
+//! Another member's state takes the place of this one's.
+//!
+//! Messages go to segments as they are read, oldest first, and a checkpoint is written before the log hears of it. Must not
+//! know how a snapshot travels.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::{io, iter};
+
+use broker_core::Timestamp;
+use broker_core::metadata::{MetadataEvent, QueueId};
+use broker_core::queue::{Entry, EntryId, QueueMachine};
+use broker_core::refusal::Tenant;
+use bytes::Bytes;
+use storage::{Item, Location, StorageError, StreamId, Tier};
+
+use super::send::{Message, SnapshotError, newest_on_disk};
+use crate::base::clock;
+use crate::engine::apply::{ENTRY_ID_MAX, first_id_after};
+use crate::engine::{Node, delayed};
+use crate::format::batch;
+use crate::format::delivery_state::Counted;
+use crate::format::journal_index::METADATA_STORE;
+use crate::format::message_ref::Content;
+use crate::lifecycle::flush::{Attributes, uncounted};
+use crate::queue::{Queue, QueueState};
+
+const NEWS_LOOK: Duration = Duration::from_millis(5);
+
+/// Messages of one queue, of one chunk.
+type Run = Result<Vec<Message>, SnapshotError>;
+
+pub(super) fn install_metadata(
+    node: &Arc<Node>,
+    index: u64,
+    blob: &[u8],
+) -> Result<(), SnapshotError> {
+    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
+    node.storage
+        .checkpoints()
+        .put(&[(METADATA_STORE, index, blob)])?;
+    let tenants_before = tenants(node);
+    node.metadata.restore(blob)?;
+    node.metadata.ask_again();
+    forget_exchanges(node);
+    node.firehose.adjust(&node.metadata.read());
+    replication.refresh_nodes(node);
+    let left = declare_missing(node);
+    let next = node.metadata.read().next_queue();
+    node.heard_of_queues_below(next.0);
+    replication.forget_early_below(next);
+    for queue in node.all_queues() {
+        if !left.contains(&queue.id) {
+            node.remove_queue(queue.id);
+        }
+    }
+    // Of queues whose declaration was not applied again since the start.
+    node.drop_deleted_stores(node.storage.segments().stores());
+    tell_tenants(node, tenants_before);
+    Ok(())
+}
+
+/// Ends what is kept under the names of exchanges that were deleted in the changes that this node has missed.
+fn forget_exchanges(node: &Node) {
+    node.histories.forget_all();
+    let metadata = node.metadata.read();
+    node.traffic.exchanges.forget_where(|vhost, name| {
+        let vhost = metadata.vhost(vhost).ok();
+        vhost.and_then(|vhost| vhost.exchange(name)).is_none()
+    });
+}
+
+fn tenants(node: &Node) -> HashSet<Tenant> {
+    let metadata = node.metadata.read();
+    let users = metadata.users().map(|(name, _)| Tenant::User(name.clone()));
+    let vhosts = metadata
+        .vhosts()
+        .map(|vhost| Tenant::Vhost(vhost.name().clone()));
+    users.chain(vhosts).collect()
+}
+
+/// Those that were deleted lose their connections; the others may have other limits.
+fn tell_tenants(node: &Node, before: HashSet<Tenant>) {
+    let now = tenants(node);
+    now.iter()
+        .for_each(|tenant| node.in_hand_limits_changed(tenant));
+    let gone = before.into_iter().filter(|tenant| !now.contains(tenant));
+    let events = gone.map(|tenant| match tenant {
+        Tenant::User(user) => MetadataEvent::UserDeleted { user },
+        Tenant::Vhost(vhost) => MetadataEvent::VhostDeleted { vhost },
+    });
+    node.on_events(&Vec::from_iter(events));
+}
+
+/// Makes the queues that the metadata have and the node has not; answers all that there should be.
+fn declare_missing(node: &Arc<Node>) -> HashSet<QueueId> {
+    let records: Vec<_> = node.metadata.read().queues().cloned().collect();
+    let delaying = delayed::exchanges(&node.metadata.read());
+    let (known, missing): (Vec<_>, Vec<_>) = records
+        .iter()
+        .partition(|record| node.queue(record.id).is_some());
+    let mut missing: Vec<Queue> = missing
+        .iter()
+        .map(|record| node.new_queue(record))
+        .collect();
+    for exchange in &delaying {
+        if exchange.delay_store.and_then(|id| node.queue(id)).is_none() {
+            missing.extend(delayed::store(node, exchange));
+        }
+    }
+    // Once one is there, those before it that are not count as deleted, and their messages are dropped.
+    missing.sort_unstable_by_key(|queue| queue.id);
+    let declared: Vec<_> = missing
+        .into_iter()
+        .map(|queue| node.declared(queue))
+        .collect();
+    // Not before all are there that dead letters may go to.
+    declared.iter().for_each(|queue| queue.awake(node));
+    for record in known {
+        if let Some(queue) = node.queue(record.id) {
+            queue.reconfigure(node, &record.settings);
+        }
+    }
+    let queues = records.iter().map(|record| record.id);
+    queues
+        .chain(delaying.iter().filter_map(|exchange| exchange.delay_store))
+        .collect()
+}
+
+pub(super) fn install_group(
+    node: &Node,
+    stream: StreamId,
+    index: u64,
+    chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
+) -> Result<(), SnapshotError> {
+    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
+    let mut runs = chunks
+        .flat_map(|chunk| runs_of(chunk).unwrap_or_else(|error| vec![Err(error)]))
+        .peekable();
+    let mut installed = HashSet::new();
+    while let Some(first) = runs.next().transpose()? {
+        let id = QueueId(first[0].queue);
+        await_news(node, id)?;
+        // Else it was deleted.
+        let Some(queue) = node.queue(id) else {
+            continue;
+        };
+        let is_own = |run: &Run| !run.as_ref().is_ok_and(|run| run[0].queue != id.0);
+        let own = iter::once(Ok(first)).chain(iter::from_fn(|| runs.next_if(is_own)));
+        install_queue(node, &queue, index, own)?;
+        installed.insert(id);
+    }
+    // All others are empty, those that are not known yet as well.
+    newest_on_disk(node).map_or(Ok(()), |id| await_news(node, id))?;
+    replication.forget_early(stream, index);
+    let mut others = node.queues_of(stream);
+    others.retain(|queue| !installed.contains(&queue.id));
+    others
+        .iter()
+        .try_for_each(|queue| install_queue(node, queue, index, iter::empty()))
+}
+
+/// None of them is empty.
+fn runs_of(chunk: io::Result<Bytes>) -> Result<Vec<Run>, SnapshotError> {
+    let mut runs: Vec<Run> = Vec::new();
+    for message in postcard::from_bytes::<Vec<Message>>(&chunk?)? {
+        if message.entry > ENTRY_ID_MAX {
+            return Err(SnapshotError::EntryId(message.entry));
+        }
+        match runs.last_mut() {
+            Some(Ok(run)) if run[0].queue == message.queue => run.push(message),
+            _ => runs.push(Ok(vec![message])),
+        }
+    }
+    Ok(runs)
+}
+
+/// The news of a queue comes through the group of the metadata, and may be later than its messages.
+fn await_news(node: &Node, queue: QueueId) -> Result<(), SnapshotError> {
+    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
+    while !node.knows_of(queue) {
+        if replication.is_ending.load(Ordering::Acquire) {
+            return Err(SnapshotError::Gone);
+        }
+        std::thread::sleep(NEWS_LOOK);
+    }
+    Ok(())
+}
+
+fn install_queue(
+    node: &Node,
+    queue: &Arc<Queue>,
+    index: u64,
+    runs: impl Iterator<Item = Run>,
+) -> Result<(), SnapshotError> {
+    let (store, segments) = (queue.store(), node.storage.segments());
+    let mut successor = Successor {
+        node,
+        queue,
+        machine: QueueMachine::new(queue.kind, &node.settings_of(queue), clock::now()),
+        counted: Vec::new(),
+    };
+    let checkpoint = segments.without_compaction(|| {
+        for run in runs {
+            successor.take(&run?)?;
+        }
+        segments.sync(&[store])?;
+        Ok::<_, SnapshotError>(queue.with_state(|state| successor.take_over(state, index)))
+    })?;
+    node.storage
+        .checkpoints()
+        .put(&[(store, index, &checkpoint)])?;
+    // The metadata have gone on meanwhile.
+    if node.queue(queue.id).is_none() {
+        node.storage.drop_store(store);
+        return Ok(());
+    }
+    queue.set_rules(&node.settings_of(queue));
+    queue.tell_kept(node);
+    Ok(())
+}
+
+/// A queue's next state, while it is put together.
+struct Successor<'a> {
+    node: &'a Node,
+    queue: &'a Queue,
+    machine: QueueMachine<Content>,
+    /// Of those that were returned, or have died.
+    counted: Vec<(EntryId, Counted)>,
+}
+
+impl Successor<'_> {
+    /// Writes those to segments that are not there. That one is in the journal counts for nothing: no entry before the
+    /// snapshot is applied again.
+    fn take(&mut self, messages: &[Message]) -> Result<(), StorageError> {
+        let queue = self.queue;
+        let found: Vec<_> = queue.with_state(|state| {
+            messages
+                .iter()
+                .map(|message| stored(state, message))
+                .collect()
+        });
+        let missing = messages.iter().zip(&found).filter(|(_, at)| at.is_none());
+        let missing: Vec<_> = missing
+            .map(|(message, _)| (message, [&message.blob[..]]))
+            .collect();
+        let items = missing.iter().map(|(message, parts)| Item {
+            id: message.entry,
+            attributes: attributes_of(queue, message).pack(),
+            parts,
+        });
+        let segments = self.node.storage.segments();
+        let mut written = segments
+            .append(queue.store(), &Vec::from_iter(items))?
+            .into_iter();
+        let places = found
+            .into_iter()
+            .map_while(|at| at.or_else(|| written.next()));
+        for (message, place) in messages.iter().zip(places) {
+            self.machine
+                .restore(entry_of(queue, message, Content::Stored(place)));
+            let counted = message.counted();
+            if counted != Counted::default() {
+                self.counted.push((EntryId(message.entry), counted));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives back what only the old state had; answers the checkpoint of the new one.
+    fn take_over(self, state: &mut QueueState, index: u64) -> Vec<u8> {
+        // What is dead in segments stays so: their bytes are still there.
+        let mut ledger = state.ledger.dead_only();
+        for old in state.machine.live_from(EntryId(0)) {
+            state.memory.leaves(&old.content);
+            let new = self.machine.entry(old.id);
+            if let Some((tier, place)) = old.content.place()
+                && new.is_none_or(|new| new.content.place() != Some((tier, place)))
+            {
+                ledger.ended(old.id, tier == Tier::Durable);
+                self.node
+                    .storage
+                    .tier(tier)
+                    .release(self.queue.store(), &[*place]);
+            }
+        }
+        let mut floor = first_id_after(index);
+        for new in self.machine.live_from(EntryId(0)) {
+            ledger.lives(new.id);
+            floor = floor.min(new.id.0);
+        }
+        for (id, counted) in self.counted {
+            ledger.returned(id, counted);
+        }
+        let mut checkpoint = Vec::new();
+        ledger.write(floor, &mut checkpoint);
+        state.ledger = ledger;
+        state.replace(self.machine);
+        checkpoint
+    }
+}
+
+/// Where the message lies in the queue's segments, if it does.
+fn stored(state: &QueueState, message: &Message) -> Option<Location> {
+    match *state.machine.entry(EntryId(message.entry))?.content {
+        Content::Stored(place) => Some(place),
+        Content::Resident { .. } | Content::Paged(_) => None,
+    }
+}
+
+fn counted_bytes(queue: &Queue, message: &Message) -> u32 {
+    queue.logical_bytes(batch::blob_lengths(&message.blob).unwrap_or_default())
+}
+
+fn attributes_of(queue: &Queue, message: &Message) -> Attributes {
+    Attributes {
+        uncounted_bytes: uncounted(message.blob.len(), counted_bytes(queue, message)),
+        expires_at: message.expires_at.map(Timestamp),
+        priority: Some(message.priority),
+    }
+}
+
+fn entry_of(queue: &Queue, message: &Message, content: Content) -> Entry<Content> {
+    let counted = message.counted();
+    Entry {
+        id: EntryId(message.entry),
+        content,
+        bytes: counted_bytes(queue, message),
+        priority: Some(message.priority),
+        persistent: message.persistent,
+        expires_at: message.expires_at.map(Timestamp),
+        delivery_count: counted.delivery_count,
+        acquired_count: counted.acquired_count,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_with_an_impossible_message_id_is_refused() {
+        let read = |entry| {
+            let message = Message {
+                queue: 1,
+                entry,
+                priority: 0,
+                persistent: true,
+                expires_at: None,
+                counted: Vec::new(),
+                blob: Bytes::new(),
+            };
+            runs_of(Ok(postcard::to_stdvec(&vec![message]).unwrap().into()))
+        };
+        assert!(read(ENTRY_ID_MAX).is_ok());
+        assert!(matches!(read(u64::MAX), Err(SnapshotError::EntryId(_))));
+    }
+}

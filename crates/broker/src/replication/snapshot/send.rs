@@ -1,0 +1,262 @@
+//! The state of a machine on its way to a member whose log is too far behind.
+//!
+//! Queues travel as their live messages, one queue after the other, each message with its number and counts.
+//! What becomes of them is in `install`.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::{EntryId, EntryState, EntryView};
+use broker_core::settings::QueueSettings;
+use bytes::Bytes;
+use cluster::{Scratch, SnapshotMachine};
+use serde::{Deserialize, Serialize};
+use storage::{Run, StorageError, Tier};
+use thiserror::Error;
+
+use super::install::{install_group, install_metadata};
+use crate::engine::apply::QueueGroup;
+use crate::engine::{Node, delayed};
+use crate::format::delivery_state::{Counted, Standing};
+use crate::format::message_ref::Content;
+use crate::lifecycle::flush::group_of;
+use crate::metadata::MetadataMachine;
+use crate::queue::Queue;
+
+/// Bytes of messages in one chunk.
+const CHUNK_BYTES: usize = 1 << 20;
+/// Messages looked at under one lock of their queue.
+const SLICE: usize = 500;
+
+/// What went wrong with a snapshot.
+#[derive(Debug, Error)]
+pub(crate) enum SnapshotError {
+    #[error("the node is stopping")]
+    Gone,
+    #[error("failed to read the snapshot received from another member: {0}")]
+    Spool(#[from] io::Error),
+    #[error(transparent)]
+    Format(#[from] postcard::Error),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error("failed to install the metadata snapshot of another member: {0}")]
+    Metadata(#[from] crate::base::error::OpenError),
+    #[error("the metadata snapshot is empty")]
+    Empty,
+    #[error("the snapshot received from another member has the invalid message id {0}")]
+    EntryId(u64),
+    #[error(
+        "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
+    )]
+    Early,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Message {
+    pub(in crate::replication) queue: u64,
+    pub(in crate::replication) entry: u64,
+    pub(in crate::replication) priority: u8,
+    pub(in crate::replication) persistent: bool,
+    pub(super) expires_at: Option<u64>,
+    /// See `standing`.
+    pub(super) counted: Vec<u8>,
+    pub(in crate::replication) blob: Bytes,
+}
+
+impl Message {
+    pub(super) fn counted(&self) -> Counted {
+        Counted::read(&self.counted).unwrap_or_default()
+    }
+}
+
+impl SnapshotMachine for MetadataMachine {
+    type Error = SnapshotError;
+
+    fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
+        let node = self.node().ok_or(SnapshotError::Gone)?;
+        let mut blob = Vec::new();
+        let index = node.metadata.checkpoint(&mut blob);
+        chunk(blob.into());
+        index.ok_or(SnapshotError::Empty)
+    }
+
+    fn install(
+        &self,
+        index: u64,
+        chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
+    ) -> Result<(), SnapshotError> {
+        let node = self.node().ok_or(SnapshotError::Gone)?;
+        let blob = chunks.next().ok_or(SnapshotError::Empty)??;
+        install_metadata(&node, index, &blob)
+    }
+}
+
+impl SnapshotMachine for QueueGroup {
+    type Error = SnapshotError;
+
+    fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
+        let node = self.node().ok_or(SnapshotError::Gone)?;
+        let replication = node.replication.as_ref();
+        let knows_all = newest_on_disk(&node).is_none_or(|queue| node.knows_of(queue));
+        if !knows_all || replication.is_some_and(|own| own.has_early(self.stream())) {
+            return Err(SnapshotError::Early);
+        }
+        let mut out = Outgoing::default();
+        for queue in node.queues_of(self.stream()) {
+            queue.mark_again(&node);
+            let mut from = 0;
+            loop {
+                let slice = slice_of(&queue, from);
+                let Some((last, _)) = slice.last() else { break };
+                from = last.entry + 1;
+                let mut ahead = None;
+                for message in slice
+                    .into_iter()
+                    .filter_map(|one| loaded(&node, &queue, one, &mut ahead))
+                {
+                    if !out.add(message, chunk)? {
+                        return Ok(0);
+                    }
+                }
+            }
+        }
+        out.flush(chunk)?;
+        // It leaves out what has ended here. If that is overdue, it may be the receiver that the majority lacks.
+        group_of(self.stream())
+            .into_iter()
+            .for_each(|group| node.groups.await_ends(group));
+        Ok(0)
+    }
+
+    fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
+        let node = self.node().ok_or(io::ErrorKind::NotFound)?;
+        Ok(Box::new(tempfile::tempfile_in(&node.options.data_dir)?))
+    }
+
+    fn install(
+        &self,
+        index: u64,
+        chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
+    ) -> Result<(), SnapshotError> {
+        let node = self.node().ok_or(SnapshotError::Gone)?;
+        install_group(&node, self.stream(), index, chunks)
+    }
+}
+
+/// After a start a queue may have segments before its declaration is applied again.
+pub(super) fn newest_on_disk(node: &Node) -> Option<QueueId> {
+    node.storage
+        .segments()
+        .stores()
+        .iter()
+        .map(|store| QueueId(store.0))
+        .max()
+}
+
+#[derive(Default)]
+struct Outgoing {
+    messages: Vec<Message>,
+    bytes: usize,
+}
+
+impl Outgoing {
+    fn add(
+        &mut self,
+        message: Message,
+        chunk: &mut dyn FnMut(Bytes) -> bool,
+    ) -> Result<bool, SnapshotError> {
+        self.bytes += message.blob.len();
+        self.messages.push(message);
+        match self.bytes >= CHUNK_BYTES {
+            true => self.flush(chunk),
+            false => Ok(true),
+        }
+    }
+
+    fn flush(&mut self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<bool, SnapshotError> {
+        let bytes = postcard::to_stdvec(&self.messages)?;
+        self.messages.clear();
+        self.bytes = 0;
+        Ok(chunk(bytes.into()))
+    }
+}
+
+/// The next live messages of a queue.
+fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
+    queue.with_state(|state| {
+        let live = state.machine.live_from(EntryId(from)).take(SLICE);
+        live.map(|entry| {
+            let message = Message {
+                queue: queue.id.0,
+                entry: entry.id.0,
+                priority: entry.priority,
+                persistent: entry.persistent,
+                expires_at: entry.expires_at.map(|at| at.0),
+                counted: counted_of(&entry),
+                blob: Bytes::new(),
+            };
+            (message, entry.content.into_owned())
+        })
+        .collect()
+    })
+}
+
+/// The message with its bytes. One that has gone meanwhile is left out; so is what cannot be read, which was reported.
+fn loaded(
+    node: &Node,
+    queue: &Queue,
+    (message, content): (Message, Content),
+    ahead: &mut Option<Run>,
+) -> Option<Message> {
+    // A compaction may have moved it since; under the lock it stays where it is.
+    let again = || {
+        queue.with_state(|state| {
+            let entry = state.machine.entry(EntryId(message.entry))?;
+            node.load(queue.store(), &entry.content)
+        })
+    };
+    let read = match &content {
+        Content::Stored(place) => node.read_ahead(queue.store(), Tier::Durable, place, ahead),
+        content => node.load(queue.store(), content),
+    };
+    let blob = read.or_else(again)?.bytes();
+    Some(Message { blob, ..message })
+}
+
+/// Counts and standing of a message. Who holds it is the leader's business.
+fn counted_of(entry: &EntryView<'_, Content>) -> Vec<u8> {
+    let standing = match entry.state {
+        EntryState::Delayed { until } => Standing::HeldBack(until),
+        EntryState::DeadLettering { reason } => Standing::Dead(reason),
+        _ => Standing::InLine,
+    };
+    let counted = Counted {
+        delivery_count: entry.delivery_count,
+        acquired_count: entry.acquired_count,
+        standing,
+    };
+    let mut bytes = Vec::new();
+    counted.put(&mut bytes);
+    bytes
+}
+
+impl Node {
+    /// None in particular, if it was deleted a moment ago.
+    pub(crate) fn settings_of(&self, queue: &Queue) -> Arc<QueueSettings> {
+        if let Some(exchange) = &queue.holds_for {
+            return Arc::new(delayed::settings(exchange));
+        }
+        let metadata = self.metadata.read();
+        let record = metadata.queue_by_id(queue.id);
+        record
+            .map(|record| record.settings.clone())
+            .unwrap_or_default()
+    }
+
+    /// Whether the queue's number was given out on this node's metadata.
+    pub(crate) fn knows_of(&self, queue: QueueId) -> bool {
+        queue.0 < self.queues_heard_of.load(Ordering::Acquire)
+    }
+}

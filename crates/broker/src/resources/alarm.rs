@@ -1,0 +1,196 @@
+//! Alarms of the whole node: memory in use above its watermark, free disk space below its limit.
+//! While one lasts, publishers wait; whoever only publishes is not read.
+// rabbitmq: alarms
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+
+use broker_core::Timestamp;
+use parking_lot::Mutex;
+
+use crate::base::clock;
+
+const MEMORY: u8 = 1;
+const DISK: u8 = 2;
+/// The producers' part of the memory stays full whatever single queues are held for.
+const POOL: u8 = 4;
+/// Raised by an operator, whatever there is.
+const MEMORY_DRILL: u8 = 8;
+const DISK_DRILL: u8 = 16;
+/// Another node is short of it.
+const MEMORY_ELSEWHERE: u8 = 32;
+const DISK_ELSEWHERE: u8 = 64;
+const SHORT_OF_MEMORY: u8 = MEMORY | POOL | MEMORY_DRILL;
+const SHORT_OF_DISK: u8 = DISK | DISK_DRILL;
+
+/// No limit of memory.
+const NONE: u64 = u64::MAX;
+
+/// Which alarms last, and the limits that raise them.
+#[derive(Debug)]
+pub(crate) struct Alarms {
+    raised: AtomicU8,
+    /// When the last of them ended.
+    over_since_ms: AtomicU64,
+    memory_limit_bytes: AtomicU64,
+    disk_free_limit_bytes: AtomicU64,
+    memory_used_bytes: AtomicU64,
+    /// Other nodes that are short of memory, and of disk space.
+    elsewhere: Mutex<BTreeMap<u64, (bool, bool)>>,
+}
+
+impl Alarms {
+    pub(crate) fn new(memory_limit_bytes: Option<u64>, disk_free_limit_bytes: u64) -> Self {
+        Self {
+            raised: AtomicU8::new(0),
+            over_since_ms: AtomicU64::new(0),
+            memory_limit_bytes: AtomicU64::new(memory_limit_bytes.unwrap_or(NONE)),
+            disk_free_limit_bytes: AtomicU64::new(disk_free_limit_bytes),
+            memory_used_bytes: AtomicU64::new(0),
+            elsewhere: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn any(&self) -> bool {
+        self.raised.load(Ordering::Relaxed) != 0
+    }
+
+    /// Since when there is none.
+    pub(crate) fn over_since(&self) -> Timestamp {
+        Timestamp(self.over_since_ms.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn is_low_on_memory(&self) -> bool {
+        self.raised.load(Ordering::Relaxed) & SHORT_OF_MEMORY != 0
+    }
+
+    pub(crate) fn is_low_on_disk(&self) -> bool {
+        self.raised.load(Ordering::Relaxed) & SHORT_OF_DISK != 0
+    }
+
+    /// Whether this node is short of memory, and of disk space.
+    pub(crate) fn own(&self) -> (bool, bool) {
+        (self.is_low_on_memory(), self.is_low_on_disk())
+    }
+
+    /// What is short, in the words of `connection.blocked`.
+    // rabbitmq: the reason of connection.blocked, disk first
+    pub(crate) fn reason(&self) -> Option<&'static str> {
+        let raised = self.raised.load(Ordering::Relaxed);
+        let memory = raised & (SHORT_OF_MEMORY | MEMORY_ELSEWHERE) != 0;
+        let disk = raised & (SHORT_OF_DISK | DISK_ELSEWHERE) != 0;
+        match (memory, disk) {
+            (false, false) => None,
+            (true, false) => Some("low on memory"),
+            (false, true) => Some("low on disk"),
+            (true, true) => Some("low on disk & memory"),
+        }
+    }
+
+    pub(crate) fn set_memory_limit(&self, bytes: Option<u64>) {
+        self.memory_limit_bytes
+            .store(bytes.unwrap_or(NONE), Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_disk_free_limit(&self, bytes: u64) {
+        self.disk_free_limit_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
+        let limit = self.memory_limit_bytes.load(Ordering::Relaxed);
+        (limit != NONE).then_some(limit)
+    }
+
+    pub(crate) fn disk_free_limit(&self) -> u64 {
+        self.disk_free_limit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Memory in use at the last look.
+    pub(crate) fn memory_used(&self) -> u64 {
+        self.memory_used_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Looks at the memory of the process.
+    pub(crate) fn look_at_memory(&self) {
+        let Some(used_bytes) = platform::resident_bytes() else {
+            return;
+        };
+        self.memory_used_bytes.store(used_bytes, Ordering::Relaxed);
+        let limit_bytes = self.memory_limit_bytes.load(Ordering::Relaxed);
+        if !self.set(MEMORY, used_bytes > limit_bytes) {
+            return;
+        }
+        if used_bytes > limit_bytes {
+            tracing::warn!(
+                used_bytes,
+                limit_bytes,
+                "memory alarm set: publishers are blocked until memory use falls below \
+                 `memory.high_watermark`"
+            );
+        } else {
+            tracing::info!(used_bytes, "memory alarm cleared");
+        }
+    }
+
+    /// The disk is almost full, or not any more. Answers whether that is news.
+    pub(crate) fn set_low_on_disk(&self, low: bool) -> bool {
+        self.set(DISK, low)
+    }
+
+    /// Answers whether it was otherwise before.
+    fn set(&self, alarm: u8, raised: bool) -> bool {
+        let before = match raised {
+            true => self.raised.fetch_or(alarm, Ordering::Relaxed),
+            false => self.raised.fetch_and(!alarm, Ordering::Relaxed),
+        };
+        if !raised && before == alarm {
+            self.over_since_ms.store(clock::now().0, Ordering::Relaxed);
+        }
+        (before & alarm != 0) != raised
+    }
+
+    /// Another node says what it is short of. Answers whether that is news.
+    pub(crate) fn set_elsewhere(&self, node: u64, memory: bool, disk: bool) -> bool {
+        let mut elsewhere = self.elsewhere.lock();
+        let before = match memory || disk {
+            true => elsewhere.insert(node, (memory, disk)),
+            false => elsewhere.remove(&node),
+        };
+        let any = |which: fn(&(bool, bool)) -> bool| elsewhere.values().any(which);
+        let (any_memory, any_disk) = (any(|short| short.0), any(|short| short.1));
+        drop(elsewhere);
+        self.set(MEMORY_ELSEWHERE, any_memory);
+        self.set(DISK_ELSEWHERE, any_disk);
+        before.unwrap_or_default() != (memory, disk)
+    }
+
+    /// Other nodes with what they are short of: memory, disk space.
+    pub(crate) fn elsewhere(&self) -> Vec<(u64, (bool, bool))> {
+        let elsewhere = self.elsewhere.lock();
+        elsewhere
+            .iter()
+            .map(|(node, short)| (*node, *short))
+            .collect()
+    }
+
+    /// An operator raises alarms or ends those that an operator raised; `None` leaves one as it is.
+    pub(crate) fn drill(&self, memory: Option<bool>, disk: Option<bool>) {
+        for (alarm, raised) in [(MEMORY_DRILL, memory), (DISK_DRILL, disk)] {
+            if let Some(raised) = raised {
+                self.set(alarm, raised);
+            }
+        }
+    }
+
+    /// The producers' part of the memory is full for good, or not any more.
+    pub(crate) fn set_pool_full(&self, full: bool) {
+        match (self.set(POOL, full), full) {
+            (true, true) => tracing::warn!(
+                "memory for queued messages is full (`memory.producer_percent`): all publishers are \
+                blocked until messages are consumed"
+            ),
+            (true, false) => tracing::info!("memory for queued messages is no longer full"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Acknowledging: ack, nack, reject, recover.
+
+use std::iter::once;
+
+use broker_core::Refusal;
+use broker_core::channel::ChannelMode;
+use broker_core::queue::{DiscardCause, ReturnCause, Settlement};
+use smallvec::SmallVec;
+
+use super::Channel;
+use crate::base::offload;
+use crate::client::channel_state::Deliveries;
+use crate::log::LOCAL_LANE;
+use crate::queue::{After, Lane};
+use crate::stats::traffic::QueueTraffic;
+
+impl Channel {
+    /// `basic.ack`.
+    ///
+    /// # Errors
+    /// The tag is unknown or settled.
+    pub fn ack(&mut self, tag: u64, multiple: bool) -> Result<(), Refusal> {
+        self.ack_each(once((tag, multiple)))
+    }
+
+    /// Several `basic.ack` in a row, each a tag and whether it is `multiple`.
+    ///
+    /// # Errors
+    /// A tag is unknown or settled; those before it count.
+    pub fn ack_each(&mut self, tags: impl Iterator<Item = (u64, bool)>) -> Result<(), Refusal> {
+        self.settle(tags, Settlement::Ack)
+    }
+
+    /// `basic.nack`.
+    ///
+    /// # Errors
+    /// The tag is unknown or settled.
+    pub fn nack(&mut self, tag: u64, multiple: bool, requeue: bool) -> Result<(), Refusal> {
+        let how = match requeue {
+            true => Settlement::Requeue(ReturnCause::Nack),
+            false => Settlement::Discard(DiscardCause::Nack),
+        };
+        self.settle(once((tag, multiple)), how)
+    }
+
+    /// `basic.reject`.
+    ///
+    /// # Errors
+    /// The tag is unknown or settled.
+    pub fn reject(&mut self, tag: u64, requeue: bool) -> Result<(), Refusal> {
+        let how = match requeue {
+            true => Settlement::Requeue(ReturnCause::Reject),
+            false => Settlement::Discard(DiscardCause::Reject),
+        };
+        self.settle(once((tag, false)), how)
+    }
+
+    /// `basic.recover`: everything unacknowledged goes back to its queues when the turn ends, so
+    /// that recover-ok comes before what is delivered again.
+    ///
+    /// # Errors
+    /// Without requeue it is not implemented.
+    pub fn recover(&mut self, requeue: bool) -> Result<(), Refusal> {
+        if !requeue {
+            return Err(Refusal::RecoverWithoutRequeue);
+        }
+        self.resolved.clear();
+        let mut deliveries = self.holder.deliveries.lock();
+        deliveries.unacked.take_all(&mut self.resolved);
+        deliveries.tell();
+        drop(deliveries);
+        self.gather(Settlement::Requeue(ReturnCause::Recover));
+        Ok(())
+    }
+
+    fn settle(
+        &mut self,
+        tags: impl Iterator<Item = (u64, bool)>,
+        how: Settlement,
+    ) -> Result<(), Refusal> {
+        self.resolved.clear();
+        let keep = |deliveries: &mut Deliveries, taken: &[_]| match how {
+            _ if self.node.replication.is_none() => {}
+            _ if self.mode == ChannelMode::Tx => deliveries.uncommitted.extend_from_slice(taken),
+            // What is given back is anybody's, whoever leads.
+            Settlement::Requeue(_) => {}
+            _ => deliveries.leaving.extend_from_slice(taken),
+        };
+        let taken = self.holder.take(tags, keep, &mut self.resolved);
+        self.count_late();
+        if self.mode == ChannelMode::Tx {
+            let held = self.transaction.settle(how, &mut self.resolved);
+            self.show_uncommitted();
+            return taken.and(held);
+        }
+        self.gather(how);
+        taken
+    }
+
+    /// Late settlements are rare: each costs its queue's lock.
+    fn count_late(&self) {
+        let late = self.resolved.late();
+        self.node.counters.settled_late(late.len() as u64);
+        for of_queue in late.chunk_by(|one, other| one == other) {
+            if let Some(queue) = self.node.queue(of_queue[0]) {
+                let count = of_queue.len() as u64;
+                queue.with_state(|state| state.machine.settled_late(count));
+            }
+        }
+    }
+
+    /// What one call settles goes to each queue in one piece: else a queue would hand out again before all that
+    /// comes back to it is back.
+    fn gather(&mut self, how: Settlement) {
+        let from = self.settles.len();
+        let items = self.resolved.items().iter();
+        self.settles
+            .extend(items.map(|unsettled| (unsettled.queue, unsettled.entry, how)));
+        self.settles[from..].sort_by_key(|(queue, ..)| *queue);
+    }
+
+    /// Tells the queues, in order; a run for one queue and of one kind goes under one lock.
+    pub(super) fn flush_settles(&mut self) {
+        if self.settles.is_empty() {
+            return;
+        }
+        let settles = std::mem::take(&mut self.settles);
+        for run in settles.chunk_by(|a, b| a.0 == b.0 && a.2 == b.2) {
+            // A queue that was deleted meanwhile: nothing to settle, and no error.
+            let Some(queue) = self.node.queue(run[0].0) else {
+                continue;
+            };
+            if run[0].2 == Settlement::Ack {
+                let acked = QueueTraffic {
+                    ack: run.len() as u64,
+                    ..QueueTraffic::default()
+                };
+                self.holder.deliveries.lock().taken.add(queue.id, acked);
+            }
+            self.has_settled_locally |=
+                queue.lane == Lane::Group(LOCAL_LANE) && self.node.replication.is_some();
+            let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
+            let mut after = After::default();
+            let sending = self.node.keep_settled(&queue, &entries, run[0].2);
+            if let Some(sending) = &sending {
+                self.last_settles.note(sending);
+            }
+            offload::in_place(entries.len() as u64, || {
+                let is_sent =
+                    queue.settle(&self.node, self.holder.id, &entries, run[0].2, &mut after);
+                self.node.settled_is_sent(sending.filter(|_| is_sent));
+                self.node.carry_out(&queue, after);
+            });
+        }
+        self.settles = settles;
+        self.settles.clear();
+        if self.node.replication.is_some() {
+            self.holder.deliveries.lock().left();
+        }
+        self.node.room_in_hand(&self.holder);
+    }
+}

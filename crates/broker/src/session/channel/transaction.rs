@@ -1,0 +1,158 @@
+//! Transactions: publishes and settles held back until the commit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use broker_core::Refusal;
+use broker_core::channel::TransactionParts;
+
+use super::Channel;
+use super::publish::{Prepared, Publish};
+use super::transaction_buffer::{UncommittedBytes, UncommittedStore};
+use crate::log::completion::CommitReceipt;
+
+/// A publish that waits for the commit.
+pub(super) struct HeldPublish {
+    exchange: String,
+    routing_key: Vec<u8>,
+    mandatory: bool,
+    property_bytes: usize,
+    body_bytes: usize,
+    content: UncommittedBytes,
+    prepared: Prepared,
+}
+
+impl Channel {
+    /// `tx.select`.
+    ///
+    /// # Errors
+    /// The channel is confirming.
+    pub fn tx_select(&mut self) -> Result<(), Refusal> {
+        self.mode.select_tx()?;
+        self.holder
+            .facts
+            .transactional
+            .store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Holds a publish until the commit.
+    pub(super) fn hold(
+        &mut self,
+        publish: &Publish<'_>,
+        prepared: Prepared,
+    ) -> Result<(), Refusal> {
+        let previous = self.transaction.publishes().last();
+        // The list of publishes doubles when it grows.
+        let overhead_bytes = 2 * size_of::<HeldPublish>()
+            + publish.exchange.len()
+            + publish.routing_key.len()
+            + prepared.heap_bytes(previous.map(|held| &held.prepared));
+        let store = self
+            .uncommitted
+            .get_or_insert_with(|| Box::new(UncommittedStore::new(self.node.clone())));
+        let content = store.keep([publish.properties, publish.body], overhead_bytes as u64)?;
+        self.transaction.publish(HeldPublish {
+            exchange: publish.exchange.to_owned(),
+            routing_key: publish.routing_key.to_owned(),
+            mandatory: publish.mandatory,
+            property_bytes: publish.properties.len(),
+            body_bytes: publish.body.len(),
+            content,
+            prepared,
+        })?;
+        self.show_uncommitted();
+        Ok(())
+    }
+
+    /// Updates the counts of publishes and settled deliveries that wait for the commit.
+    pub(super) fn show_uncommitted(&self) {
+        let facts = &self.holder.facts;
+        let publishes = self.transaction.publishes().len() as u64;
+        let acks = self.transaction.len() as u64 - publishes;
+        facts.uncommitted.store(publishes, Ordering::Relaxed);
+        facts.uncommitted_acks.store(acks, Ordering::Relaxed);
+    }
+
+    /// `tx.commit`: everything held back takes effect; done when all of it is safe. Answers false
+    /// when a message waits for its queue: [`Outgoing::CommitOk`](crate::Outgoing::CommitOk) follows.
+    ///
+    /// # Errors
+    /// The channel is not transactional, or a queue refused a message.
+    pub async fn tx_commit(&mut self) -> Result<bool, Refusal> {
+        self.mode.check_tx()?;
+        let is_free = |held: &HeldPublish| held.prepared.is_free(&self.node, held.body_bytes);
+        if !self.transaction.publishes().iter().all(is_free) {
+            self.node.flow.check_room_for_commit()?;
+        }
+        let TransactionParts {
+            publishes,
+            settlements,
+        } = self.transaction.commit();
+        self.show_uncommitted();
+        let receipt = Arc::new(CommitReceipt::default());
+        if let Some(mut store) = self.uncommitted.take() {
+            for held in publishes {
+                self.commit_publish(held, &mut store, &receipt)?;
+                // A transaction can be larger than the memory for messages on their way to disk.
+                if self.node.pressure.is_high() {
+                    self.end_turn();
+                    self.node.pressure.eased().await;
+                }
+            }
+        }
+        if !settlements.is_empty() {
+            // rabbitmq: what is published is in its queue before anything comes back to it.
+            self.settle_down().await;
+        }
+        self.holder.deliveries.lock().commit();
+        for (how, items) in settlements {
+            self.settles
+                .extend(items.iter().map(|item| (item.queue, item.entry, how)));
+        }
+        self.settle_down().await;
+        let done = receipt.settled();
+        match done && receipt.was_refused() {
+            true => Err(Refusal::PartialTransaction),
+            false => Ok(done),
+        }
+    }
+
+    fn commit_publish(
+        &mut self,
+        mut held: HeldPublish,
+        store: &mut UncommittedStore,
+        receipt: &Arc<CommitReceipt>,
+    ) -> Result<(), Refusal> {
+        held.prepared.forget_deleted(&self.node);
+        let content = store.take(held.content)?;
+        let (properties, body) = content.split_at(held.property_bytes);
+        let publish = Publish {
+            exchange: &held.exchange,
+            routing_key: &held.routing_key,
+            mandatory: held.mandatory,
+            immediate: false,
+            properties,
+            body,
+        };
+        self.send(&publish, &held.prepared, Some(receipt));
+        Ok(())
+    }
+
+    /// `tx.rollback`: publishes are dropped, settled deliveries are unacknowledged again.
+    ///
+    /// # Errors
+    /// The channel is not transactional.
+    // rabbitmq: nothing is requeued by a rollback.
+    pub fn tx_rollback(&mut self) -> Result<(), Refusal> {
+        self.mode.check_tx()?;
+        self.uncommitted = None;
+        let mut deliveries = self.holder.deliveries.lock();
+        self.transaction.rollback(&mut deliveries.unacked);
+        deliveries.uncommitted = Vec::new();
+        deliveries.tell();
+        drop(deliveries);
+        self.show_uncommitted();
+        Ok(())
+    }
+}

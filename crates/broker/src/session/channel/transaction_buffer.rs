@@ -1,0 +1,116 @@
+//! The memory and disk space of the publishes in a channel's open transaction.
+//!
+//! Messages stay in memory until all transactions of the node together exceed their share of it,
+//! and go to a file from then on. Their bookkeeping cannot leave memory, and may take a second share.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use broker_core::Refusal;
+use bytes::Bytes;
+
+use crate::base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_EXEMPT_BYTES};
+use crate::client::spill::{SpillFile, Spot};
+use crate::engine::Node;
+use crate::session::incoming_body::unbuffered;
+
+/// Where the property block and the body of an uncommitted publish are, one after the other.
+pub(crate) enum UncommittedBytes {
+    Memory(Bytes),
+    Disk(Spot),
+}
+
+/// What one transaction holds. Dropping it gives everything back.
+pub(crate) struct UncommittedStore {
+    node: Arc<Node>,
+    file: SpillFile,
+    message_bytes: u64,
+    memory_bytes: u64,
+}
+
+impl UncommittedStore {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
+        Self {
+            node,
+            file: SpillFile::default(),
+            message_bytes: 0,
+            memory_bytes: 0,
+        }
+    }
+
+    /// Keeps a message whose bookkeeping takes `overhead_bytes`.
+    pub(crate) fn keep(
+        &mut self,
+        parts: [&[u8]; 2],
+        overhead_bytes: u64,
+    ) -> Result<UncommittedBytes, Refusal> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        if self.message_bytes + bytes > TRANSACTION_BYTES_MAX {
+            return Err(full("transaction size (bytes)", TRANSACTION_BYTES_MAX));
+        }
+        let memory = &self.node.flow.memory;
+        let (used, share) = (memory.transactions.used(), memory.buffer_share());
+        let is_small = |more| self.memory_bytes + more <= TRANSACTION_EXEMPT_BYTES;
+        if used + overhead_bytes > 2 * share && !is_small(overhead_bytes) {
+            let what = "memory for the open transactions of this node (bytes)";
+            return Err(full(what, 2 * share));
+        }
+        let kept = match used + bytes <= share || is_small(bytes + overhead_bytes) {
+            true => {
+                self.charge(bytes);
+                UncommittedBytes::Memory(parts.concat().into())
+            }
+            false => UncommittedBytes::Disk(self.spill(parts, bytes)?),
+        };
+        self.charge(overhead_bytes);
+        self.message_bytes += bytes;
+        Ok(kept)
+    }
+
+    /// Takes a message out for its commit.
+    pub(crate) fn take(&mut self, kept: UncommittedBytes) -> Result<Bytes, Refusal> {
+        match kept {
+            UncommittedBytes::Memory(bytes) => {
+                self.memory_bytes -= bytes.len() as u64;
+                self.node.flow.memory.transactions.sub(bytes.len() as u64);
+                Ok(bytes)
+            }
+            UncommittedBytes::Disk(spot) => self.file.read(spot).map_err(unbuffered),
+        }
+    }
+
+    fn charge(&mut self, bytes: u64) {
+        self.memory_bytes += bytes;
+        self.node.flow.memory.transactions.add(bytes);
+    }
+
+    fn spill(&mut self, parts: [&[u8]; 2], bytes: u64) -> Result<Spot, Refusal> {
+        let flow = &self.node.flow;
+        let (on_disk, limit) = (
+            &flow.uncommitted_disk_bytes,
+            flow.options.parked_disk_max_bytes,
+        );
+        if on_disk.load(Ordering::Relaxed) + bytes > limit {
+            let what = "disk space for the open transactions of this node (bytes)";
+            return Err(full(what, limit));
+        }
+        let spot = self.file.write(&self.node.options.data_dir, &parts);
+        let spot = spot.map_err(unbuffered)?;
+        on_disk.fetch_add(bytes, Ordering::Relaxed);
+        Ok(spot)
+    }
+}
+
+impl Drop for UncommittedStore {
+    fn drop(&mut self) {
+        let flow = &self.node.flow;
+        flow.memory.transactions.sub(self.memory_bytes);
+        let on_disk = &flow.uncommitted_disk_bytes;
+        on_disk.fetch_sub(self.file.len(), Ordering::Relaxed);
+    }
+}
+
+fn full(what: &str, limit: u64) -> Refusal {
+    let what = what.into();
+    Refusal::TableFull { what, limit }
+}

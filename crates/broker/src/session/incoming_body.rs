@@ -1,0 +1,245 @@
+//! Message bodies that are being received, and their memory.
+//!
+//! A body counts as its bytes arrive; announcing one costs nothing. Once the partial bodies of the
+//! node exceed their share of memory, further ones are written to a file until they are complete.
+//! So a body that has begun is always read to its end, and no publisher waits for another's body.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use broker_core::Refusal;
+
+use super::SessionShared;
+use crate::base::limits::{INCOMING_DISK_BYTES_MAX, INCOMING_EXEMPT_BYTES};
+use crate::engine::Node;
+
+/// A complete body exists so many times while it is routed: as received, in its batch, and in the
+/// journal's write buffer.
+const COPIES: u64 = 3;
+/// Those copies may take the process beyond its watermark by this part of it.
+const HEADROOM_PART: u64 = 4;
+/// A body that would take more waits for queues to page out, but for two seconds at most.
+const HEADROOM_CHECKS_MAX: u32 = 100;
+const HEADROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The partial messages of one connection, by channel.
+pub struct IncomingBodies {
+    node: Arc<Node>,
+    session: Arc<SessionShared>,
+    /// The bytes that count as this connection's memory.
+    memory_bytes: u64,
+    /// Exists while a body is in it, and has no name.
+    file: Option<File>,
+    /// In the order of their offsets.
+    regions: Vec<Region>,
+}
+
+/// The place of one body in the file.
+struct Region {
+    channel: u16,
+    offset: u64,
+    size: u64,
+    written: u64,
+}
+
+/// A complete body that is being routed; see [`IncomingBodies::begin_routing`].
+pub struct RoutedBody {
+    node: Arc<Node>,
+    bytes: usize,
+}
+
+impl Drop for RoutedBody {
+    fn drop(&mut self) {
+        self.node.pressure.remove(self.bytes);
+    }
+}
+
+impl IncomingBodies {
+    pub(crate) fn new(node: Arc<Node>, session: Arc<SessionShared>) -> Self {
+        Self {
+            node,
+            session,
+            memory_bytes: 0,
+            file: None,
+            regions: Vec::new(),
+        }
+    }
+
+    /// A body of this size is announced. During an alarm, a large one blocks its publisher at once.
+    pub fn announced(&self, size: u64) {
+        if Self::is_large(size) {
+            self.node.flow.note_alarm(&self.session);
+        }
+    }
+
+    /// Sets how many bytes of partial messages the connection has in memory.
+    pub fn set_memory_bytes(&mut self, bytes: u64) {
+        let meter = &self.session.memory.ingest;
+        meter.add(bytes.saturating_sub(self.memory_bytes));
+        meter.sub(self.memory_bytes.saturating_sub(bytes));
+        self.memory_bytes = bytes;
+    }
+
+    /// Whether what the channel has received of its body belongs in the file.
+    pub fn must_spill(&self, channel: u16) -> bool {
+        let memory = &self.node.flow.memory;
+        self.regions.iter().any(|region| region.channel == channel)
+            || self.memory_bytes > INCOMING_EXEMPT_BYTES
+                && memory.ingest.used() > memory.buffer_share()
+    }
+
+    /// The announced sizes of the bodies in the file.
+    pub fn spilled_bytes(&self) -> u64 {
+        self.regions.iter().map(|region| region.size).sum()
+    }
+
+    /// Appends the next part of the channel's body, which has `size` bytes in all, to the file.
+    ///
+    /// # Errors
+    /// The node's limit for such files is reached, or the disk cannot be written.
+    pub fn spill(&mut self, channel: u16, size: u64, part: &[u8]) -> Result<(), Refusal> {
+        let on_disk = &self.node.flow.incoming_disk_bytes;
+        if on_disk.load(Ordering::Relaxed) >= INCOMING_DISK_BYTES_MAX {
+            return Err(Refusal::TableFull {
+                what: "partly received messages of this node (bytes)".into(),
+                limit: INCOMING_DISK_BYTES_MAX,
+            });
+        }
+        let file = match &self.file {
+            Some(file) => file,
+            None => {
+                let file = tempfile::tempfile_in(&self.node.options.data_dir);
+                self.file.insert(file.map_err(unbuffered)?)
+            }
+        };
+        let region = region_for(&mut self.regions, channel, size);
+        let written = file.write_all_at(part, region.offset + region.written);
+        written.map_err(unbuffered)?;
+        region.written += part.len() as u64;
+        on_disk.fetch_add(part.len() as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Whether a complete body of this size needs [`IncomingBodies::begin_routing`].
+    pub fn is_large(size: u64) -> bool {
+        size > INCOMING_EXEMPT_BYTES
+    }
+
+    /// Waits until a complete body may be loaded and copied, and counts it towards the bytes on
+    /// their way to the journal until the result is dropped. Without this, every thread could hold
+    /// several copies of a large message at once. Only the disk is waited for, never a client.
+    pub async fn begin_routing(&self, size: u64) -> RoutedBody {
+        let (node, bytes) = (self.node.clone(), size as usize);
+        node.pressure.reserve(bytes).await;
+        let routed = RoutedBody { node, bytes };
+        for _ in 0..HEADROOM_CHECKS_MAX {
+            if self.has_headroom_for(size) {
+                break;
+            }
+            tokio::time::sleep(HEADROOM_CHECK_INTERVAL).await;
+        }
+        routed
+    }
+
+    /// Whether the copies of a body fit into the process, or paging cannot make them fit.
+    fn has_headroom_for(&self, size: u64) -> bool {
+        let alarms = &self.node.flow.alarms;
+        let Some(watermark) = alarms.memory_limit() else {
+            return true;
+        };
+        let headroom = watermark / HEADROOM_PART;
+        if COPIES * size <= headroom {
+            return true;
+        }
+        alarms.look_at_memory();
+        alarms.memory_used() + COPIES * size <= watermark + headroom
+            || !self.node.page_out_near_watermark(COPIES * size)
+    }
+
+    /// Puts what the file has of the channel's body in front of its `last_part`.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn complete(&mut self, channel: u16, last_part: &mut Vec<u8>) -> Result<(), Refusal> {
+        let region = self.regions.iter().find(|region| region.channel == channel);
+        let Some((region, file)) = region.zip(self.file.as_ref()) else {
+            return Ok(());
+        };
+        let mut body = Vec::with_capacity(region.size as usize);
+        body.resize(region.written as usize, 0);
+        let read = file.read_exact_at(&mut body, region.offset);
+        self.discard(channel);
+        body.append(last_part);
+        *last_part = body;
+        read.map_err(unbuffered)
+    }
+
+    /// Forgets what the file has of the channel's body.
+    pub fn discard(&mut self, channel: u16) {
+        for region in self
+            .regions
+            .extract_if(.., |region| region.channel == channel)
+        {
+            let on_disk = &self.node.flow.incoming_disk_bytes;
+            on_disk.fetch_sub(region.written, Ordering::Relaxed);
+        }
+        if self.regions.is_empty() {
+            self.file = None;
+        }
+    }
+}
+
+impl Drop for IncomingBodies {
+    fn drop(&mut self) {
+        self.set_memory_bytes(0);
+        let written = self.regions.iter().map(|region| region.written).sum();
+        let on_disk = &self.node.flow.incoming_disk_bytes;
+        on_disk.fetch_sub(written, Ordering::Relaxed);
+    }
+}
+
+/// Finds the channel's region, or gives it the first gap that is large enough.
+fn region_for(regions: &mut Vec<Region>, channel: u16, size: u64) -> &mut Region {
+    if let Some(at) = regions.iter().position(|region| region.channel == channel) {
+        return &mut regions[at];
+    }
+    let (mut at, mut offset) = (0, 0);
+    while let Some(next) = regions.get(at).filter(|next| next.offset - offset < size) {
+        (at, offset) = (at + 1, next.offset + next.size);
+    }
+    let region = Region {
+        channel,
+        offset,
+        size,
+        written: 0,
+    };
+    regions.insert(at, region);
+    &mut regions[at]
+}
+
+/// The refusal of a message that fits neither in memory nor on disk.
+pub(crate) fn unbuffered(error: io::Error) -> Refusal {
+    tracing::error!(%error, "failed to buffer a message in the data directory; check its disk");
+    Refusal::Broken {
+        what: "the message cannot be buffered on disk; publish it again later".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_takes_the_first_gap_that_fits() {
+        let mut regions = Vec::new();
+        let offsets = [1, 2, 3, 2].map(|channel| region_for(&mut regions, channel, 10).offset);
+        assert_eq!(offsets, [0, 10, 20, 10]);
+        regions.remove(1);
+        assert_eq!(region_for(&mut regions, 4, 11).offset, 30);
+        assert_eq!(region_for(&mut regions, 5, 10).offset, 10);
+    }
+}
