@@ -6,5 +6,6 @@ pub(crate) mod error;
 pub(crate) mod fatal;
 pub(crate) mod generated_name;
 pub(crate) mod limits;
+pub(crate) mod names;
 pub(crate) mod offload;
 pub(crate) mod wait;

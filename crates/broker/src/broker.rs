@@ -6,22 +6,25 @@ use std::time::Duration;
 
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, Metadata, MetadataChange, Outcome, QueueGone};
-use broker_core::{Refusal, UserName};
+use broker_core::{Refusal, UserName, VhostName};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
 
 use crate::base::clock;
 use crate::base::error::OpenError;
+use crate::client::connection_state::{SessionOptions, SessionShared};
 use crate::client::outbox;
 use crate::engine::apply::QueueGroup;
-use crate::engine::{Node, flow_monitor};
-use crate::lifecycle::flush::{METADATA_STREAM, StoreOwner, stream_of};
+use crate::engine::metadata_machine::MetadataMachine;
+use crate::engine::{Node, deadlines, flow_monitor};
+use crate::format::ids::{METADATA_STREAM, stream_of};
+use crate::lifecycle::flush::StoreOwner;
 use crate::lifecycle::recovery;
 use crate::lifecycle::startup::Startup;
 use crate::log::completion::Origin;
-use crate::metadata::{MetadataMachine, Waiting};
+use crate::metadata::Waiting;
 use crate::options::BrokerOptions;
-use crate::queue::{Lane, timers};
-use crate::session::{Session, SessionOptions, SessionShared};
+use crate::queue::Lane;
+use crate::session::Session;
 use crate::stats::counters::MessageCounts;
 
 /// How often ends of messages are written that found no publish to ride along with.
@@ -87,7 +90,7 @@ impl Broker {
             replication.has_started();
         }
         node.warming.start(node).map_err(OpenError::Thread)?;
-        tokio::spawn(timers::run(
+        tokio::spawn(deadlines::run(
             broker.node.timers.clone(),
             broker.node.me.clone(),
         ));
@@ -337,6 +340,25 @@ impl Broker {
     ) -> Result<Outcome, Refusal> {
         self.apply(&MetadataChange::RemoveQueue { queue, why })
             .await
+    }
+
+    /// How long a connection of this user to this vhost must wait until it is opened, so that no
+    /// more are opened in a second than the limits allow.
+    ///
+    /// # Errors
+    /// It would wait for longer than clients do.
+    pub fn connection_delay(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+    ) -> Result<Duration, Refusal> {
+        let node = self.node();
+        let rates: Vec<_> = node.metadata.read().connection_rates(user, vhost).collect();
+        rates
+            .iter()
+            .try_fold(Duration::ZERO, |longest, (tenant, per_second)| {
+                Ok(longest.max(node.connection_rates.enter(tenant, *per_second)?))
+            })
     }
 }
 

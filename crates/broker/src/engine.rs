@@ -5,29 +5,34 @@
 pub(crate) mod apply;
 pub(crate) mod backup_source;
 mod compatibility;
+pub(crate) mod complete;
+mod connections;
 pub(crate) mod dead_letter;
+pub(crate) mod deadlines;
+mod deferred;
 pub(crate) mod delayed;
 pub(crate) mod direct_reply;
 pub(crate) mod firehose;
 pub(crate) mod flow_monitor;
 mod maintenance;
+mod metadata_events;
+pub(crate) mod metadata_machine;
 mod placement;
 mod recent_history;
+mod registry;
+pub(crate) mod restore;
 pub(crate) mod route;
 pub(crate) mod route_cache;
 mod tombstones;
+pub(crate) mod transient;
+mod unacked_quota;
 pub(crate) mod unpin;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use broker_core::metadata::{
-    ConnectionId, MetadataChange, MetadataEvent, Outcome, QueueGone, QueueId, QueueRecord,
-};
-use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
-use broker_core::refusal::Tenant;
-use broker_core::settings::QueueKind;
-use broker_core::{ExchangeName, Refusal, UserName, VhostName};
+use broker_core::metadata::{ConnectionId, MetadataChange, Outcome, QueueId};
+use broker_core::{Refusal, UserName};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
@@ -35,36 +40,31 @@ use storage::{Location, Run, Storage, StoreId, Tier};
 use tokio::runtime::Handle;
 
 use self::backup_source::BackupSource;
-use self::dead_letter::LettersUnderWay;
 use self::direct_reply::Replies;
-use self::firehose::Firehose;
 use self::maintenance::Maintenance;
 use self::recent_history::Histories;
 use self::tombstones::EndedEmpty;
 use self::unpin::Leftovers;
-use crate::base::offload;
-use crate::client::channel_state::Holder;
+use crate::client::connection_state::SessionShared;
 use crate::client::flow::Flow;
+use crate::client::rate_limit::{ConnectionRates, PublishRates};
 use crate::client::signals::Signal;
+use crate::client::trace::Firehose;
 use crate::client::unacked_quota::InHandLimits;
 use crate::format::age_index::Ages;
 use crate::format::journal_index::Files;
 use crate::format::message_ref::{Content, LoadedBlob};
 use crate::lifecycle::preload::Warming;
-use crate::lifecycle::recovery;
-use crate::log::{Groups, staging_of};
+use crate::log::Groups;
 use crate::metadata::{Answered, MetadataStore};
 use crate::options::BrokerOptions;
+use crate::queue::Queue;
+use crate::queue::dead_letter::LettersUnderWay;
 use crate::queue::timers::Timers;
-use crate::queue::{After, Lane, Queue};
 use crate::replication::Replication;
 use crate::replication::gossip::tenant_usage::Elsewhere;
-use crate::replication::proxy::publish::AwayLane;
 use crate::resources::disk_space::DiskSpace;
-use crate::resources::memory::QueueMemory;
 use crate::resources::write_backlog::Pressure;
-use crate::session::SessionShared;
-use crate::session::limits::{ConnectionRates, PublishRates};
 use crate::stats::counters::Counters;
 use crate::stats::deaths::DeathLog;
 use crate::stats::events::Events;
@@ -216,131 +216,6 @@ impl Node {
         outcome
     }
 
-    /// Acts on what followed from a committed change.
-    pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
-        for event in events {
-            self.traffic.on_event(event);
-            self.events.metadata(event);
-            match event {
-                MetadataEvent::QueueDeclared {
-                    record,
-                    created: true,
-                } => {
-                    // Its time without use begins to count.
-                    self.declared(self.new_queue(record)).awake(self);
-                    self.retry_dead_letters(&record.vhost);
-                }
-                MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
-                MetadataEvent::QueueReconfigured { record } => {
-                    if let Some(queue) = self.queue(record.id) {
-                        queue.reconfigure(self, &record.settings);
-                        queue.retry_dead_letters(self);
-                    }
-                }
-                MetadataEvent::Bound {
-                    vhost,
-                    binding,
-                    created: true,
-                } => {
-                    self.histories.tell(self, vhost, binding);
-                    self.retry_dead_letters(vhost);
-                }
-                MetadataEvent::ExchangeDeclared {
-                    record,
-                    created: true,
-                } => {
-                    if let Some(store) = delayed::store(self, record) {
-                        self.declared(store).awake(self);
-                    }
-                    self.retry_dead_letters(&record.vhost);
-                }
-                MetadataEvent::ExchangeDeleted { record, .. } => {
-                    self.histories.forget(&record.vhost, &record.name);
-                    if let Some(store) = record.delay_store {
-                        self.remove_queue(store);
-                    }
-                }
-                MetadataEvent::NodeJoined { .. }
-                | MetadataEvent::NodeForgotten { .. }
-                | MetadataEvent::ClusterIdAssigned => {
-                    if let Some(replication) = &self.replication {
-                        replication.refresh_nodes(self);
-                    }
-                }
-                MetadataEvent::UserDeleted { user } => {
-                    let refusal = Refusal::UserDeleted { user: user.clone() };
-                    self.close_sessions(refusal, |session| session.options.user == *user);
-                    self.forget_tenant(&Tenant::User(user.clone()));
-                }
-                MetadataEvent::UserLimitsChanged { user } => {
-                    self.in_hand_limits_changed(&Tenant::User(user.clone()));
-                }
-                MetadataEvent::VhostLimitsChanged { vhost } => {
-                    self.in_hand_limits_changed(&Tenant::Vhost(vhost.clone()));
-                }
-                MetadataEvent::VhostTracing { .. } => {
-                    self.firehose.adjust(&self.metadata.read());
-                }
-                MetadataEvent::VhostDeleted { vhost } => self.forget_vhost(vhost),
-                _ => {}
-            }
-        }
-    }
-
-    /// Ends what the node keeps under the name of a deleted vhost. Its queues and exchanges have gone before.
-    fn forget_vhost(&self, vhost: &VhostName) {
-        self.firehose.adjust(&self.metadata.read());
-        self.flow.memory.forget_vhost(vhost);
-        for session in &self.sessions {
-            if session.options.vhost == *vhost {
-                session.is_vhost_deleted.store(true, Ordering::Release);
-            }
-        }
-        self.traffic.vhost_deleted(vhost);
-        self.incidents.forget_vhost(vhost);
-        let refusal = Refusal::VhostDeleted {
-            vhost: vhost.clone(),
-        };
-        self.close_sessions(refusal, |session| session.options.vhost == *vhost);
-        self.forget_tenant(&Tenant::Vhost(vhost.clone()));
-    }
-
-    /// A queue is declared. Messages for it may be here already.
-    pub(crate) fn declared(&self, queue: Queue) -> Arc<Queue> {
-        let queue = Arc::new(queue);
-        let Some(replication) = &self.replication else {
-            self.publish_queue(queue.clone());
-            return queue;
-        };
-        let checkpoint = replication.claim(queue.store()).unwrap_or_default();
-        recovery::restore_queue(self, &queue, checkpoint);
-        replication.take_early(queue.id, |batches| {
-            for early in batches {
-                let kept = recovery::restore_batch(self, &early, &mut |target| {
-                    (target == queue.id.0).then(|| queue.clone())
-                });
-                if let Err(error) = kept {
-                    tracing::error!(queue = %queue.name, %error, "failed to read a batch that arrived before its queue was declared");
-                }
-            }
-            self.publish_queue(queue.clone());
-        });
-        queue
-    }
-
-    /// Makes the store of a delayed exchange; nobody finds it yet.
-    pub(crate) fn new_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
-        let mut store = self.new_queue(record);
-        store.holds_for = Some(exchange);
-        store
-    }
-
-    /// Makes the live queue of a record; nobody finds it yet.
-    pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
-        let memory = QueueMemory::new(&self.flow.memory, &record.vhost);
-        Queue::new(record, self.lane_of(record), memory)
-    }
-
     /// Dead letters of a queue are held, or are not any more.
     pub(crate) fn dead_letters_held(&self, queue: QueueId, held: bool) {
         let mut holding = self.holding_dead_letters.lock();
@@ -350,99 +225,11 @@ impl Node {
         };
     }
 
-    /// Something was declared or bound in a vhost: dead letters that are held may go now.
-    fn retry_dead_letters(&self, vhost: &VhostName) {
-        self.retry_dead_letters_of(|queue| queue.vhost == *vhost);
-    }
-
-    pub(crate) fn retry_dead_letters_of(&self, which: impl Fn(&Queue) -> bool) {
-        let holding: Vec<QueueId> = self.holding_dead_letters.lock().iter().copied().collect();
-        for queue in holding.into_iter().filter_map(|id| self.queue(id)) {
-            if which(&queue) {
-                queue.retry_dead_letters(self);
-            }
-        }
-    }
-
-    fn lane_of(&self, record: &QueueRecord) -> Lane {
-        if let Some(away) = self.away_lane(record) {
-            return away;
-        }
-        match (record.kind, record.durable) {
-            (QueueKind::Quorum, _) => Lane::Group(record.group % self.options.groups + 1),
-            (_, true) => Lane::Group(crate::log::LOCAL_LANE),
-            (_, false) => Lane::Inline,
-        }
-    }
-
-    /// The lane to the node that a classic queue lives on, if that is another one.
-    fn away_lane(&self, record: &QueueRecord) -> Option<Lane> {
-        let replication = self.replication.as_ref()?;
-        let here = record.lives_on(replication.core_node());
-        // 0: it is from before there was a cluster.
-        if record.kind == QueueKind::Quorum || here || record.home.0 == 0 {
-            return None;
-        }
-        // Numbers of nodes begin at 1, and have a bound (`NODES_MAX`).
-        let lane = self.options.groups + record.home.0 as u32;
-        self.groups.open_away(lane, || {
-            let away = AwayLane::new(self.me.clone(), cluster::NodeId(record.home.0));
-            staging_of(&self.me, lane, Arc::new(Arc::new(away)))
-        });
-        Some(Lane::Away(lane))
-    }
-
     /// Something happened in a queue that an operator may want to look into.
     pub(crate) fn incident(&self, queue: &Queue, kind: IncidentKind) {
         let incident = Incident::new(queue, kind);
         self.events.incident(&incident);
         self.incidents.happened(incident);
-    }
-
-    /// The queue is there for everybody.
-    pub(crate) fn publish_queue(&self, queue: Arc<Queue>) {
-        let id = queue.id;
-        self.queues.insert(id, queue.clone());
-        self.note_limits(&queue);
-        // Last: one that was heard of and is not there counts as deleted.
-        self.heard_of_queues_below(id.0 + 1);
-    }
-
-    pub(crate) fn heard_of_queues_below(&self, number: u64) {
-        self.queues_heard_of.fetch_max(number, Ordering::AcqRel);
-    }
-
-    pub(crate) fn remove_queue(&self, id: QueueId) {
-        let Some((_, queue)) = self.queues.remove(&id) else {
-            return;
-        };
-        if queue.with_state(|state| state.ends_empty()) {
-            self.ended_empty.add(id);
-        }
-        self.dead_letters_held(id, false);
-        if queue.holds_for.is_none() {
-            let traffic = queue.with_state(|state| state.clients.traffic);
-            self.traffic.queue_deleted(queue.kind, traffic);
-        }
-        queue.close(self);
-        self.cancel_attached(id);
-        queue.gate.close(self, &queue);
-        match queue.lane {
-            Lane::Inline => self.storage.paged().drop_store(queue.store()),
-            Lane::Group(_) => self.storage.drop_store(queue.store()),
-            Lane::Away(_) => {}
-        }
-    }
-
-    /// Drops those of these stores whose queue or delayed exchange was deleted without this node dropping them.
-    pub(crate) fn drop_deleted_stores(&self, stores: Vec<StoreId>) {
-        for store in stores {
-            // In this order: a queue is published before it counts as heard of.
-            let id = QueueId(store.0);
-            if self.knows_of(id) && self.queue(id).is_none() {
-                self.storage.drop_store(store);
-            }
-        }
     }
 
     /// Storage has failed, or cannot be read: the node takes no more work.
@@ -462,91 +249,6 @@ impl Node {
         }
     }
 
-    /// Ends the consumers and deliveries of a channel in all its queues. Queues that lose their
-    /// last consumer by it are deleted when this returns.
-    pub(crate) async fn detach(&self, holder: &Arc<Holder>, cause: ReturnCause) {
-        let in_hand = holder.deliveries.lock().unacked.len() as u64;
-        for gone in offload::in_place(in_hand, || self.detach_now(holder, cause)) {
-            let _ = gone.await;
-        }
-    }
-
-    /// The channels of a session are about to end: none of them gets anything more.
-    pub(crate) fn silence(&self, session: &SessionShared) {
-        let holders = session.channels.lock().clone();
-        for holder in &holders {
-            let queues = holder.deliveries.lock().queues.to_vec();
-            for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
-                queue.silence(holder.id);
-            }
-        }
-        if holders.len() > 1 {
-            self.silence_away(session.id);
-        }
-    }
-
-    fn detach_now(&self, holder: &Arc<Holder>, cause: ReturnCause) -> Vec<Deletion> {
-        holder.end_hold(self);
-        let queues = {
-            let mut deliveries = holder.deliveries.lock();
-            deliveries.open = false;
-            std::mem::take(&mut deliveries.queues).to_vec()
-        };
-        let queues = queues.into_iter().filter_map(|id| self.queue(id));
-        let gone = queues
-            .filter_map(|queue| {
-                let mut after = After::default();
-                queue.detach(self, holder.id, cause, &mut after);
-                self.carry_out(&queue, after)
-            })
-            .collect();
-        self.empty_hands(holder);
-        gone
-    }
-
-    /// What a queue wanted done once its lock was free. Answers the deletion that was started, for
-    /// those who want to wait for it.
-    pub(crate) fn carry_out(&self, queue: &Arc<Queue>, after: After) -> Option<Deletion> {
-        if !after.trace_copies.is_empty() {
-            firehose::publish(self, &queue.vhost, after.trace_copies);
-        }
-        if after.has_letters {
-            dead_letter::dead_letter(self, queue);
-        }
-        if after.room {
-            queue.let_in(self);
-        }
-        for (holder, timed_out, told) in after.timed_out {
-            self.incident(queue, told);
-            self.on_timeout(&holder, &timed_out);
-            self.room_in_hand(&holder);
-        }
-        self.wake_waiting(&after.full_hands);
-        after.gone.map(|why| self.delete_by_broker(queue.id, why))
-    }
-
-    fn delete_by_broker(&self, queue: QueueId, why: QueueGone) -> Deletion {
-        self.metadata
-            .propose(&MetadataChange::RemoveQueue { queue, why })
-    }
-
-    /// A consumer kept deliveries for too long.
-    fn on_timeout(&self, holder: &Arc<Holder>, timed_out: &TimedOut) {
-        let channel = holder.number;
-
-        if timed_out.action == TimeoutAction::CloseChannel {
-            let refusal = Refusal::DeliveryTimedOut {
-                channel,
-                timeout_ms: timed_out.timeout_ms,
-            };
-            holder.session.signals.send(Signal::CloseChannel {
-                number: channel,
-                refusal,
-            });
-            self.detach_now(holder, ReturnCause::Timeout);
-        }
-    }
-
     /// Deletes the exclusive queues of a connection that ends.
     pub(crate) async fn end_connection(&self, connection: ConnectionId) {
         if let Err(refusal) = self
@@ -555,14 +257,6 @@ impl Node {
         {
             tracing::warn!(connection = connection.0, %refusal,
                 "failed to delete the exclusive queues of a closed connection");
-        }
-    }
-
-    pub(crate) fn forget_session(&self, session: &SessionShared) {
-        let removed = self.sessions.remove(&session.id).is_some();
-        if removed && !session.is_internal() {
-            self.traffic.connection_closed(session);
-            self.events.connection(session, false);
         }
     }
 

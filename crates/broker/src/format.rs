@@ -2,13 +2,17 @@
 //! locate stored messages.
 
 pub(crate) mod age_index;
+pub(crate) mod attributes;
 pub(crate) mod backup_archive;
 pub(crate) mod batch;
+pub(crate) mod blind_copies;
 pub(crate) mod checkpoint;
 pub(crate) mod delivery_state;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+pub(crate) mod ids;
 pub(crate) mod journal_index;
 pub(crate) mod message_ref;
+pub(crate) mod message_view;
 pub(crate) mod placements;
 pub(crate) mod routing_key;

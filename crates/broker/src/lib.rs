@@ -27,14 +27,12 @@ pub use admin::backup::{Backup, BackupError};
 pub use admin::convert::{ConvertError, convert_to_cluster};
 pub use base::error::OpenError;
 pub use broker::Broker;
+pub use client::connection_state::{SessionOptions, TlsDetails};
 pub use client::flow::FlowOptions;
-pub use client::outbox::{
-    Fillable, MessageView, OUTBOX_MARK, Outbox, Outgoing, Sent, is_left_to_turn, turn,
-};
+pub use client::outbox::{Fillable, OUTBOX_MARK, Outbox, Outgoing, Sent, is_left_to_turn, turn};
 pub use client::signals::Signal;
-pub use cluster::DIVERGED;
-pub use cluster::Secret as ClusterSecret;
-pub use cluster::{LinkSecurity, LinkStream, Securing};
+pub use cluster::{DIVERGED, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing};
+pub use format::message_view::MessageView;
 pub use format::routing_key::RoutingKey;
 pub use lifecycle::check::{CheckError, DataReport, QueueFound, check_data};
 pub use lifecycle::data_loss::{AcceptError, AcceptedLoss, accept_loss};
@@ -43,11 +41,11 @@ pub use lifecycle::startup::Startup;
 pub use options::BrokerOptions;
 pub use platform::memory_limit_bytes;
 pub use replication::{ClusterMember, ClusterOptions, NODES_MAX};
+pub use session::Session;
 pub use session::channel::{
     BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GotMessage,
     PlannedMove, Publish, QueueDeclared,
 };
 pub use session::incoming_body::{IncomingBodies, RoutedBody};
-pub use session::{Session, SessionOptions, TlsDetails};
 pub use stats::counters::MessageCounts;
 pub use storage::{Options as StorageOptions, StorageError, free_large_blocks_at_once};

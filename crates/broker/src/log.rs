@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use self::completion::Origin;
 use self::pending_removals::OpenEnds;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
+use crate::engine::{Node, complete};
 use crate::format::batch::{self, BATCH_VERSION, Command, Commands, EntryMeta, NewMessage};
 use crate::format::delivery_state::Counted;
 use crate::resources::write_backlog::Pressure;
@@ -174,11 +174,11 @@ pub(crate) fn staging_of(
             "failed to write a batch: its replica group rejected it"
         );
         if let Some(node) = refusing.upgrade() {
-            let bytes = crate::replication::proxy::publish::message_bytes(&batch.payload);
+            let bytes = crate::format::batch::message_bytes(&batch.payload);
             node.pressure.remove(bytes);
             node.groups
                 .forget_again(number, &batch.payload, &batch.contexts);
-            completion::tell(&node, &batch.contexts, |_| Verdict::Rejected);
+            complete::tell(&node, &batch.contexts, |_| Verdict::Rejected);
         }
     })
 }

@@ -4,17 +4,16 @@
 //! asked. Readers take a short lock and never hold it across an await.
 
 mod json;
-mod proposal;
+pub(crate) mod proposal;
 mod revision;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
+use broker_core::metadata::{Metadata, MetadataChange, Outcome};
 use broker_core::{Refusal, UserName, pattern, storable};
-use bytes::Bytes;
-use cluster::{Abandoned, CommittedEntry, Staging, StateMachine};
+use cluster::Staging;
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -22,8 +21,6 @@ use tokio::sync::oneshot;
 use self::proposal::{Asking, Fate};
 use crate::base::error::OpenError;
 use crate::engine::Node;
-use crate::format::journal_index::METADATA_STORE;
-use crate::lifecycle::flush::METADATA_STREAM;
 
 /// What became of a change, and the index of the entry that it was applied with; 0 when it was not.
 pub(crate) type Answered = (u64, Result<Outcome, Refusal>);
@@ -56,7 +53,7 @@ pub(crate) struct MetadataStore {
     version: AtomicU64,
     staging: OnceLock<Arc<Staging<Waiting>>>,
     /// If there are other nodes.
-    asking: Option<Arc<Asking>>,
+    pub(crate) asking: Option<Arc<Asking>>,
     node: Weak<Node>,
 }
 
@@ -186,7 +183,7 @@ impl MetadataStore {
     }
 
     /// Tells whoever waits for a change, if this node asked for it.
-    fn tell(&self, (node, ticket): Asker, answered: Answered) {
+    pub(crate) fn tell(&self, (node, ticket): Asker, answered: Answered) {
         if let Some(asking) = self.asking.as_ref().filter(|asking| asking.node == node) {
             asking.tell(ticket, Fate::Applied(answered));
         }
@@ -295,7 +292,7 @@ fn next_change(entry: &[u8]) -> Option<(Option<Asker>, &[u8], &[u8])> {
 }
 
 /// The nodes that asked for the changes of an entry.
-fn askers(entry: &[u8]) -> BTreeSet<u64> {
+pub(crate) fn askers(entry: &[u8]) -> BTreeSet<u64> {
     let mut askers = BTreeSet::new();
     let mut rest = entry;
     while let Some((written, _, after)) = next_change(rest) {
@@ -312,99 +309,6 @@ fn stage_asked(staging: &Staging<Waiting>, node: u64, ticket: u64, change: &[u8]
         batch.extend_from_slice(&ticket.to_le_bytes());
         batch.extend_from_slice(change);
     });
-}
-
-/// The machine of the metadata group.
-pub(crate) struct MetadataMachine {
-    node: Weak<Node>,
-}
-
-impl MetadataMachine {
-    pub(crate) fn new(node: Weak<Node>) -> Self {
-        Self { node }
-    }
-
-    pub(crate) fn node(&self) -> Option<Arc<Node>> {
-        self.node.upgrade()
-    }
-}
-
-/// After a start a replicated log is applied again while the queues are at work. A limit or a time to live that was
-/// lifted long ago must not come over them once more.
-fn save_now(node: &Node) {
-    let mut blob = Vec::new();
-    if let Some(index) = node.metadata.checkpoint(&mut blob)
-        && let Err(error) = node
-            .storage
-            .checkpoints()
-            .put(&[(METADATA_STORE, index, &blob)])
-    {
-        node.fail(&error.to_string());
-    }
-}
-
-impl StateMachine for MetadataMachine {
-    type Context = Waiting;
-
-    fn apply(&self, entry: CommittedEntry, waiting: Vec<Waiting>) -> Bytes {
-        let Some(node) = self.node.upgrade() else {
-            return Bytes::new();
-        };
-        node.files
-            .note_store(entry.at, METADATA_STREAM, entry.index, METADATA_STORE);
-        // The checkpoint may be ahead of the log that is applied again.
-        if node.replication.is_some() && node.metadata.covers(entry.index) {
-            return Bytes::new();
-        }
-        let mut waiting = waiting.into_iter();
-        let mut reconfigures = false;
-        node.metadata
-            .apply_entry(entry.index, &entry.payload, |_, outcome, asked| {
-                if let Ok(outcome) = &outcome {
-                    node.on_events(&outcome.events);
-                    reconfigures |= outcome
-                        .events
-                        .iter()
-                        .any(|event| matches!(event, MetadataEvent::QueueReconfigured { .. }));
-                }
-                match (asked, waiting.next()) {
-                    (Some(asker), _) => node.metadata.tell(asker, (entry.index, outcome)),
-                    // Whoever asked may have hung up.
-                    (None, Some(Waiting::Here(answer))) => {
-                        drop(answer.send((entry.index, outcome)))
-                    }
-                    (None, _) => {}
-                }
-            });
-        if reconfigures && node.replication.is_some() {
-            save_now(&node);
-        }
-        node.tell_applied(askers(&entry.payload), &entry);
-        Bytes::new()
-    }
-
-    fn fail(&self, why: &str) {
-        if let Some(node) = self.node() {
-            node.fail(why);
-        }
-    }
-
-    fn abandon(&self, _payload: Bytes, waiting: Vec<Waiting>, why: Abandoned) {
-        tracing::warn!(
-            changes = waiting.len(),
-            ?why,
-            "abandoned pending metadata changes: the metadata group did not confirm their commit"
-        );
-        if let Some(node) = self.node.upgrade()
-            && let Some(asking) = &node.metadata.asking
-        {
-            let tickets = waiting.iter().filter_map(|waiting| match waiting {
-                Waiting::Ticket(ticket) => Some(*ticket),
-                Waiting::Here(_) => None,
-            });
-            tickets.for_each(|ticket| asking.tell(ticket, Fate::GivenUp));
-        }
-    }
 }
 
 #[cfg(test)]

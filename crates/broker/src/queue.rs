@@ -5,13 +5,16 @@
 //! time, never across an await; lock order queue, then staging, then holder, then outbox. What
 //! needs another queue (dead letters) or the metadata (deletion) is handed back in [`After`].
 
+mod ack_timeout;
 pub(crate) mod admission;
 mod consumers;
-mod dead_letter;
+pub(crate) mod dead_letter;
 pub(crate) mod deliver;
 mod delivery_watermark;
 mod dispatch;
+mod effects;
 mod enqueue;
+pub(crate) mod get;
 mod lazy_load;
 mod leadership;
 mod log_throttle;
@@ -29,13 +32,10 @@ mod wait_list;
 
 use std::sync::Arc;
 
-use amqp::Table;
-use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::{QueueGone, QueueId, QueueRecord};
 use broker_core::queue::{
-    Consumer, ConsumerId, DispatchBudget, DispatchEnd, Effect, Effects, EntryId, EntryState, Gone,
-    Got, HolderId, Past, Pause, QueueCounts, QueueFault, QueueMachine, RefusedBecause, ReturnCause,
-    Settlement, TimedOut,
+    DispatchBudget, DispatchEnd, Effects, EntryId, HolderId, QueueCounts, QueueMachine, Settlement,
+    TimedOut,
 };
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
@@ -43,7 +43,7 @@ use storage::{Location, Run, StoreId, Tier};
 
 use self::admission::{Gate, Load, QueueSize};
 use self::consumers::LazyClients;
-use self::dead_letter::Letter;
+use self::dead_letter::Departing;
 use self::delivery_watermark::Uncommitted;
 use self::lazy_load::{Cold, StateLock};
 use self::log_throttle::Storms;
@@ -51,17 +51,14 @@ use self::scratch::Scratch;
 use crate::base::clock;
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
 use crate::client::channel_state::Holder;
+use crate::client::trace::TraceCopy;
 use crate::client::unacked_quota::Counts;
 use crate::engine::Node;
-use crate::engine::dead_letter::Departing;
-use crate::engine::firehose::TraceCopy;
 use crate::format::batch::Lengths;
 use crate::format::checkpoint::Ledger;
-use crate::format::delivery_state::Standing;
-use crate::format::message_ref::{Batch, Content, LoadedBlob};
-use crate::log::republish_progress::Progress;
+use crate::format::message_ref::{Batch, Content};
 use crate::resources::memory::QueueMemory;
-use crate::stats::deaths::{DeathStrategy, QueueDeaths};
+use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::IncidentKind;
 
 pub(crate) use self::enqueue::Arrivals;
@@ -143,23 +140,6 @@ impl ReadAhead {
     }
 }
 
-/// A message that leaves a queue for its dead-letter exchange.
-#[derive(Debug)]
-pub(crate) struct DeadLetterJob {
-    pub(crate) entry: EntryId,
-    /// The message; `None` if what is stored is damaged.
-    pub(crate) loaded: Option<LoadedBlob>,
-    pub(crate) reason: DeathReason,
-    pub(crate) delivery_count: u32,
-    pub(crate) acquired_count: u32,
-    /// The queue keeps the message until every target has confirmed.
-    pub(crate) kept: bool,
-    /// What it went through, if anything is known.
-    pub(crate) past: Option<Box<Past>>,
-    /// What earlier attempts have achieved.
-    pub(crate) progress: Progress,
-}
-
 /// What must happen once the queue's lock is free again.
 #[derive(Default)]
 pub(crate) struct After {
@@ -176,12 +156,6 @@ pub(crate) struct After {
     pub(crate) full_hands: Counts,
     /// The queue must go: unused for too long, or its last consumer has left.
     pub(crate) gone: Option<QueueGone>,
-}
-
-/// A message taken by `basic.get`.
-pub(crate) struct Fetched {
-    pub(crate) got: Got<Content>,
-    pub(crate) loaded: LoadedBlob,
 }
 
 /// A deletion that is decided comes about within this time, or the metadata could not be changed.
@@ -330,223 +304,6 @@ impl Queue {
         self.run(node, now, &mut state, after);
     }
 
-    /// Adds a consumer that is silent until it is resumed from [`Pause::WINDOW`].
-    pub(crate) fn add_consumer(
-        self: &Arc<Self>,
-        node: &Node,
-        holder: &Arc<Holder>,
-        consumer: Consumer,
-        after: &mut After,
-    ) -> Result<(), QueueFault> {
-        let now = clock::now();
-        let mut state = self.state.lock();
-        if state.is_ending(now) {
-            return Err(QueueFault::BeingDeleted);
-        }
-        if self.has_stepped_down(node, &state) {
-            return Ok(());
-        }
-        let (id, tag) = (consumer.id, consumer.tag.clone());
-        let (machine, effects) = state.machine_and_effects();
-        machine.add_consumer(now, consumer, effects)?;
-        state.clients.add_consumer(holder, id, tag);
-        self.run(node, now, &mut state, after);
-        Ok(())
-    }
-
-    /// Keeps a consumer's arguments for listings.
-    pub(crate) fn note_arguments(&self, consumer: ConsumerId, arguments: Table) {
-        let mut state = self.state.lock();
-        if state.clients.tags.contains_key(&consumer) {
-            state.clients.arguments.insert(consumer, arguments);
-        }
-    }
-
-    /// Whether the consumer is still one of the queue's.
-    pub(crate) fn has_consumer(&self, consumer: ConsumerId) -> bool {
-        self.state.lock().clients.tags.contains_key(&consumer)
-    }
-
-    /// Lifts one reason for a consumer's silence and dispatches.
-    pub(crate) fn resume(self: &Arc<Self>, node: &Node, consumer: ConsumerId, pause: Pause) {
-        node.note_pause(consumer, pause, false);
-        if node.is_away(self) {
-            return node.resume_away(self, consumer, pause);
-        }
-        let mut after = After::default();
-        self.act(node, &mut after, |machine, _, _| {
-            machine.resume(consumer, pause);
-        });
-        node.carry_out(self, after);
-    }
-
-    /// Silences a consumer.
-    pub(crate) fn pause(&self, consumer: ConsumerId, pause: Pause) {
-        self.state.lock().machine.pause(consumer, pause);
-    }
-
-    /// No consumer gets more while what it holds has so many bytes; `None` ends that.
-    pub(crate) fn set_byte_credit(self: &Arc<Self>, node: &Node, bytes: Option<u64>) {
-        let now = clock::now();
-        let mut after = After::default();
-        let mut state = self.state.lock();
-        if state.machine.set_byte_credit(bytes) {
-            self.run(node, now, &mut state, &mut after);
-        }
-        drop(state);
-        node.carry_out(self, after);
-    }
-
-    /// `basic.cancel`: what the consumer holds stays with its channel.
-    pub(crate) fn remove_consumer(
-        self: &Arc<Self>,
-        node: &Node,
-        consumer: ConsumerId,
-        after: &mut After,
-    ) {
-        node.remove_attachment(self, consumer);
-        if node.is_away(self) {
-            return;
-        }
-        let now = clock::now();
-        let mut state = self.state.lock();
-        let (machine, effects) = state.machine_and_effects();
-        let removed = machine.remove_consumer(now, consumer, effects);
-        state.clients.forget_consumer(consumer);
-        self.run(node, now, &mut state, after);
-        if removed && self.is_abandoned(&state) {
-            state.ending_since = Some(now);
-            after.gone = Some(QueueGone::AutoDeleted);
-        }
-    }
-
-    /// The channel is gone: its consumers leave and what it holds goes back.
-    pub(crate) fn detach(
-        self: &Arc<Self>,
-        node: &Node,
-        holder: HolderId,
-        cause: ReturnCause,
-        after: &mut After,
-    ) {
-        node.forget_channel(self, holder);
-        if node.is_away(self) {
-            return node.detach_away(self, holder, cause);
-        }
-        let now = clock::now();
-        let mut state = self.state.lock();
-        if state.deleted {
-            return;
-        }
-        let consumers = Vec::from_iter(state.machine.consumers_of(holder));
-        let (machine, effects) = state.machine_and_effects();
-        machine.detach(now, holder, cause, effects);
-        state.clients.holders.remove(&holder);
-        self.run(node, now, &mut state, after);
-        for consumer in &consumers {
-            state.clients.forget_consumer(*consumer);
-        }
-        if !consumers.is_empty() && self.is_abandoned(&state) {
-            state.ending_since = Some(now);
-            after.gone = Some(QueueGone::AutoDeleted);
-        }
-    }
-
-    /// The channel is about to be detached: it gets nothing more.
-    pub(crate) fn silence(&self, holder: HolderId) {
-        self.state.lock().machine.silence(holder);
-    }
-
-    /// Decides that the queue is deleted, if these conditions hold: then nobody comes in any more. Answers ready
-    /// messages and consumers.
-    pub(crate) fn end_if(&self, unused: bool, empty: bool) -> (u64, u64) {
-        let mut state = self.state.lock();
-        let counts = state.machine.counts();
-        if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
-            state.ending_since = Some(clock::now());
-            state.ends_empty = empty;
-        }
-        (counts.ready, counts.consumers)
-    }
-
-    /// The deletion was refused.
-    pub(crate) fn stay(&self) {
-        let mut state = self.state.lock();
-        state.ending_since = None;
-        state.ends_empty = false;
-    }
-
-    fn is_abandoned(&self, state: &QueueState) -> bool {
-        self.auto_delete && !state.deleted && state.machine.counts().consumers == 0
-    }
-
-    /// Takes one message for `basic.get`.
-    pub(crate) fn get(
-        self: &Arc<Self>,
-        node: &Node,
-        holder: &Arc<Holder>,
-        no_ack: bool,
-        after: &mut After,
-    ) -> Result<Option<Fetched>, QueueFault> {
-        let now = clock::now();
-        let mut state = self.state.lock();
-        if state.is_ending(now) {
-            return Err(QueueFault::BeingDeleted);
-        }
-        if self.has_stepped_down(node, &state) {
-            return Ok(None);
-        }
-        self.suspend_if_unsure(node, &mut state);
-        let mut fetched = None;
-        for _ in 0..DISPATCH_SLICE {
-            let (machine, effects) = state.machine_and_effects();
-            let Some(mut got) = machine.get(now, holder.id, no_ack, effects)? else {
-                break;
-            };
-            // rabbitmq: what has expired behind a message is not left behind it.
-            machine.expire(now, effects);
-            got.ready_left = machine.counts().ready;
-            // Read before its place is given back.
-            let loaded = node.load(self.store(), &got.delivery.content);
-            self.leaves(node, &mut state, &got.delivery);
-            if let Some(loaded) = loaded {
-                fetched = Some(Fetched { got, loaded });
-                break;
-            }
-            self.set_aside(node, &mut state, now, &[Unreadable::of(&got.delivery)]);
-        }
-        if let Some(Fetched { got, .. }) = &fetched {
-            state.clients.add_holder(holder);
-            state.clients.traffic.got(no_ack, got.delivery.redelivered);
-        } else {
-            state.clients.traffic.get_empty += 1;
-        }
-        self.run(node, now, &mut state, after);
-        Ok(fetched)
-    }
-
-    /// Holds those of these messages that are ready, for this channel; answers which.
-    pub(crate) fn hold_chosen(
-        &self,
-        node: &Node,
-        holder: &Arc<Holder>,
-        entries: &[EntryId],
-    ) -> Vec<EntryId> {
-        let mut state = self.state.lock();
-        if state.deleted || self.has_stepped_down(node, &state) {
-            return Vec::new();
-        }
-        state.clients.add_holder(holder);
-        let machine = &mut state.machine;
-        machine.hold_again(clock::now(), holder.id, None, entries);
-        let is_held = |id: &&EntryId| {
-            let entry = machine.entry(**id);
-            entry.is_some_and(|entry| {
-                matches!(entry.state, EntryState::Unacked { holder: by, .. } if by == holder.id)
-            })
-        };
-        entries.iter().filter(is_held).copied().collect()
-    }
-
     /// The queue was declared again or asked for a message: it is in use. Answers whether it stays.
     pub(crate) fn touch(&self) -> bool {
         let (now, mut state) = (clock::now(), self.state.lock());
@@ -671,134 +428,6 @@ impl Queue {
         state.deadline = Some(soon);
         node.timers.schedule(soon, self.id);
     }
-
-    /// Carries the effects out, in their order; deliveries of one holder go together. Answers what could not
-    /// be delivered.
-    fn perform(
-        self: &Arc<Self>,
-        node: &Node,
-        state: &mut QueueState,
-        after: &mut After,
-    ) -> Vec<Unreadable> {
-        if state.scratch.effects().is_empty() {
-            return Vec::new();
-        }
-        let mut effects = std::mem::take(state.scratch.effects());
-        if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
-            after.timed_out.extend(self.about_late(state, &effects));
-            self.withdraw_late(node, state, &effects);
-        }
-        let unreadable = deliver::deliver(self, node, state, &effects, &mut after.trace_copies);
-        let acked_before = state.clients.traffic.ack;
-        for effect in effects.drain(..) {
-            self.perform_one(node, state, effect, after);
-        }
-        node.counters
-            .acked(state.clients.traffic.ack - acked_before);
-        // Keeps the capacity.
-        *state.scratch.effects() = effects;
-        if state.ledger.wants_joining() {
-            state.join_ledger();
-        }
-        unreadable
-    }
-
-    fn perform_one(
-        &self,
-        node: &Node,
-        state: &mut QueueState,
-        effect: Effect<Content>,
-        after: &mut After,
-    ) {
-        match effect {
-            // They have left already.
-            Effect::Deliver(delivery) => drop(delivery),
-            Effect::Refused { id, content, why } => {
-                state.memory.refused(id, &content);
-                if why == RefusedBecause::Overflow {
-                    self.ended(node, state, id, &content);
-                    let storm = &mut state.storms.get_or_insert_default().refusals;
-                    if let Some(messages) = storm.add(clock::now(), 1) {
-                        node.incident(self, IncidentKind::PublishesRefused { messages });
-                    }
-                }
-                after.refused.push(id);
-            }
-            Effect::Forget { id, content, why } => {
-                state.memory.leaves(&content);
-                node.counters.forgotten(why);
-                state.clients.traffic.ack += u64::from(why == Gone::Acked);
-                if let Some(reason) = death_of(why) {
-                    self.died(node, state, reason, DeathStrategy::Disabled);
-                }
-                if why == Gone::DeadLettered && self.holds_for.is_none() {
-                    node.traffic.dead_letter_confirmed(self.kind);
-                }
-                self.ended(node, state, id, &content);
-            }
-            Effect::DeadLetter {
-                id,
-                content,
-                reason,
-                delivery_count,
-                acquired_count,
-                kept,
-                past,
-            } => {
-                let letter = Letter {
-                    id,
-                    content,
-                    reason,
-                    delivery_count,
-                    acquired_count,
-                    kept,
-                    past,
-                };
-                self.send_letter(node, state, letter, after);
-            }
-            Effect::KeptDead {
-                id,
-                reason,
-                delivery_count,
-                acquired_count,
-            } => {
-                self.died(node, state, reason, DeathStrategy::AtLeastOnce);
-                let counts = (delivery_count, acquired_count);
-                self.stands(node, state, id, counts, Standing::Dead(reason));
-            }
-            Effect::PoisonLoop {
-                id,
-                holder,
-                consumer,
-                returns,
-            } => self.poison_loop(node, state, id, (holder, consumer), returns),
-            Effect::Returned {
-                id,
-                delivery_count,
-                acquired_count,
-                until,
-            } => {
-                let standing = until.map_or(Standing::InLine, Standing::HeldBack);
-                let counts = (delivery_count, acquired_count);
-                self.stands(node, state, id, counts, standing);
-            }
-            Effect::ConsumerCancelled {
-                consumer, holder, ..
-            } => {
-                node.remove_attachment(self, consumer);
-                let tag = state.clients.forget_consumer(consumer);
-                if let (Some(tag), Some(holder)) = (tag, state.clients.holders.get(&holder)) {
-                    holder.consumer_cancelled(&tag);
-                }
-            }
-            Effect::TimedOut(_) => {}
-            Effect::ActiveConsumer { .. } => {}
-            Effect::QueueExpired => {
-                state.ending_since = Some(clock::now());
-                after.gone = Some(QueueGone::Expired);
-            }
-        }
-    }
 }
 
 impl QueueState {
@@ -885,17 +514,6 @@ impl QueueState {
             }
             None => false,
         }
-    }
-}
-
-/// Of what a message died that had nowhere to go.
-fn death_of(why: Gone) -> Option<DeathReason> {
-    match why {
-        Gone::Discarded => Some(DeathReason::Rejected),
-        Gone::Expired => Some(DeathReason::Expired),
-        Gone::MaxLength => Some(DeathReason::MaxLength),
-        Gone::DeliveryLimit => Some(DeathReason::DeliveryLimit),
-        Gone::Acked | Gone::Purged | Gone::DeadLettered | Gone::DeadLetterDropped => None,
     }
 }
 

@@ -3,15 +3,18 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use amqp::Table;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::{Refusal, UserName, VhostName};
 
 use super::flow::HoldView;
+use crate::broker::Broker;
 use crate::client::channel_state::Holder;
+use crate::client::connection_state::{SessionShared, TlsDetails};
 use crate::client::outbox::Sent;
-use crate::session::{SessionShared, TlsDetails};
+use crate::client::signals::Signal;
 use crate::stats::channel::SentView;
 use crate::stats::traffic::TrafficCounts;
 
@@ -237,5 +240,65 @@ impl ChannelView {
 
     pub(super) fn holder(&self) -> &Holder {
         &self.0
+    }
+}
+
+/// Longest wait until clients whose connections are closed have been told.
+const END_TOLD_MAX: Duration = Duration::from_secs(1);
+
+/// Time between two looks whether they have.
+const END_LOOK: Duration = Duration::from_millis(1);
+
+impl Broker {
+    /// The open connections, oldest first.
+    pub fn connections(&self) -> Vec<ConnectionView> {
+        let sessions = &self.node().sessions;
+        let mut connections: Vec<_> = sessions
+            .iter()
+            .filter(|session| !session.is_internal())
+            .map(|session| ConnectionView::new(session.value().clone()))
+            .collect();
+        connections.sort_unstable_by_key(ConnectionView::id);
+        connections
+    }
+
+    /// A connection, if it is open.
+    pub fn connection(&self, id: ConnectionId) -> Option<ConnectionView> {
+        let session = self.node().sessions.get(&id)?.value().clone();
+        Some(ConnectionView::new(session))
+    }
+
+    /// Closes connections. Done when their clients have been told, or do not read for a second.
+    // rabbitmq: who closes a connection is answered when the close is on its way.
+    pub async fn close_connections_of(&self, ids: &[ConnectionId], refusal: &Refusal) {
+        let ended: Vec<_> = ids
+            .iter()
+            .filter_map(|id| self.end_connection(*id, refusal))
+            .collect();
+        let all_told = async {
+            for session in ended {
+                while !session.was_told_the_end() {
+                    tokio::time::sleep(END_LOOK).await;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(END_TOLD_MAX, all_told).await;
+    }
+
+    fn end_connection(&self, id: ConnectionId, refusal: &Refusal) -> Option<Arc<SessionShared>> {
+        // Gone from the listings at once: tools close connections and then wait for new ones.
+        let (_, session) = self.node().sessions.remove(&id)?;
+        if !session.is_internal() {
+            self.node().traffic.connection_closed(&session);
+            self.node().events.connection(&session, false);
+        }
+        let refusal = refusal.clone();
+        session.signals.send(Signal::CloseConnection { refusal });
+        Some(session)
+    }
+
+    /// How many consumers a channel has.
+    pub fn consumer_count(&self, channel: &ChannelView) -> usize {
+        self.node().consumers_of(channel.holder())
     }
 }

@@ -22,9 +22,8 @@ use storage::{Storage, StorageError, StreamId};
 use crate::base::error::OpenError;
 use crate::broker::Broker;
 use crate::engine::Node;
-use crate::lifecycle::flush::{METADATA_STREAM, stream_of};
+use crate::format::ids::{METADATA_STREAM, control_store, stream_of};
 use crate::options::BrokerOptions;
-use crate::replication::control_store;
 use crate::replication::membership::identity;
 
 /// Opening and closing can write records, such as delivery watermarks, which take another pass.

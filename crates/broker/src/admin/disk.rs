@@ -13,9 +13,8 @@ use storage::{SegmentUsage, Tier};
 use super::messages::{MessageState, state_of};
 use crate::broker::Broker;
 use crate::engine::Node;
-use crate::engine::apply::index_of;
+use crate::format::ids::{index_of, stream_of};
 use crate::format::message_ref::Content;
-use crate::lifecycle::flush::stream_of;
 use crate::queue::{Lane, Queue, QueueState};
 use crate::resources::disk_space::Forecast;
 

@@ -10,31 +10,7 @@ use super::client::ChannelView;
 use crate::base::clock;
 use crate::broker::Broker;
 use crate::client::channel_state::Holder;
-
-/// What flow control did since the node started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FlowCounts {
-    /// Times that something began to hold a channel.
-    pub holds: u64,
-    /// Of these, for overfull queues.
-    pub holds_for_capacity: u64,
-    /// For memory: a queue's own, its vhost's or the node's.
-    pub holds_for_memory: u64,
-    /// For alarms of the node.
-    pub holds_for_alarms: u64,
-    /// `channel.flow` frames sent.
-    pub flow_frames: u64,
-    /// Clients that did not pause, and channels that were closed for it.
-    pub flow_ignored: u64,
-    /// Messages refused since they waited too long.
-    pub timed_out: u64,
-    /// Messages refused since there was no room for them to wait.
-    pub no_room: u64,
-    /// Times that a channel had more parked than memory is for.
-    pub readings_stopped: u64,
-    /// Bytes that the broker's own messages went beyond capacities.
-    pub internal_overshoot_bytes: u64,
-}
+use crate::stats::flow::FlowCounts;
 
 /// One thing that holds a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]

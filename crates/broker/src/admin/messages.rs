@@ -9,8 +9,8 @@ use broker_core::queue::{EntryId, EntryState, EntryView};
 
 use super::client::ChannelView;
 use crate::broker::Broker;
-use crate::client::outbox::MessageView;
 use crate::format::message_ref::{Content, LoadedBlob};
+use crate::format::message_view::MessageView;
 use crate::queue::QueueState;
 
 /// Messages looked at under one lock of their queue.

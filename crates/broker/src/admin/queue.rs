@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
+use broker_core::policy::SettingSource;
 use broker_core::queue::{ConsumerState, EntryId, EntryState, QueueCounts};
 use broker_core::settings::QueueKind;
 use broker_core::{ConsumerTag, Timestamp};
@@ -173,5 +174,45 @@ impl Broker {
         });
         ages.sort_by_key(|age| age.since_ms);
         ages
+    }
+
+    /// What a queue holds; nothing when it is gone.
+    pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
+        let queue = self.node().queue(queue)?;
+        let elsewhere = self.node().figures_elsewhere(&queue);
+        Some(elsewhere.map_or_else(|| queue.counts(), |(counts, ..)| counts))
+    }
+
+    /// A queue at this moment; `None` when it is gone.
+    pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
+        let queue = self.node().queue(record.id)?;
+        let mut view = QueueView::of(&queue, record.clone());
+        if let Some(figures) = self.node().figures_elsewhere(&queue) {
+            (view.counts, view.traffic, view.resident) = figures;
+        }
+        Some(view)
+    }
+
+    /// Looks at every queue, one short lock each.
+    pub fn each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
+        let queues = self.node().all_queues().into_iter();
+        for queue in queues.filter(|queue| queue.holds_for.is_none()) {
+            let (counts, traffic) =
+                queue.with_state(|state| (state.machine.counts(), state.clients.traffic));
+            look(queue.id, &counts, &traffic);
+        }
+    }
+
+    /// Messages that a delayed exchange holds back; `None` for other exchanges. A transient exchange
+    /// holds messages on each node that they were published to, and this counts only this node's.
+    pub fn delayed_messages(&self, exchange: &ExchangeRecord) -> Option<u64> {
+        Some(self.queue_counts(exchange.delay_store?)?.messages())
+    }
+
+    /// Every setting of a queue with its origin (argument, policy, operator policy, default of the
+    /// vhost, default), in a fixed order; nothing when the queue is gone.
+    pub fn explain_queue(&self, record: &QueueRecord) -> Vec<SettingSource> {
+        let explained = self.metadata().explain_settings(record);
+        explained.map_or_else(Vec::new, |effective| effective.every_setting())
     }
 }

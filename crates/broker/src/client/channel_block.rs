@@ -13,11 +13,11 @@ use broker_core::metadata::QueueId;
 use broker_core::{QueueName, Refusal, Timestamp};
 
 use super::channel_state::Holder;
-use super::flow::count;
 use super::signals::Signal;
 use crate::base::clock;
 use crate::engine::Node;
 use crate::queue::Queue;
+use crate::stats::flow::count;
 
 /// Why a queue holds a channel. In the log it is told as it is shown.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ pub(crate) enum Cause<'a> {
 }
 
 impl Cause<'_> {
-    /// Its place among the counters of [`crate::client::flow::FlowTally`].
+    /// Its place among the counters of [`crate::stats::flow::FlowTally`].
     fn kind(&self) -> usize {
         match self {
             Cause::Capacity(_) => 0,

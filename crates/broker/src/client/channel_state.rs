@@ -15,12 +15,12 @@ use broker_core::{ConsumerTag, Refusal};
 use parking_lot::Mutex;
 
 use super::channel_block::HolderFlow;
+use super::connection_state::SessionShared;
 use super::outbox::Outgoing;
 use super::spill::SpillFile;
 use super::unacked_quota::Share;
 use super::used_queues::Touched;
 use crate::engine::Node;
-use crate::session::SessionShared;
 use crate::stats::channel::{SentView, Taken};
 use crate::stats::traffic::{ChannelFacts, ChannelTraffic, QueueTraffic, TrafficCounts};
 

@@ -6,7 +6,6 @@
 //! gate. Whoever has made room for something (an ack, a purge, a policy) lets it in on its own
 //! thread; a patrol looks after what only time decides.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -18,11 +17,11 @@ use parking_lot::{Mutex, RwLock};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::channel_state::Holder;
-use crate::admin::flow::FlowCounts;
+use super::connection_state::SessionShared;
 use crate::resources::alarm::Alarms;
 use crate::resources::memory::MemoryTree;
 use crate::resources::trim::FreedMemory;
-use crate::session::SessionShared;
+use crate::stats::flow::FlowTally;
 
 /// How publishers are held. Sizes in bytes, times in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -174,61 +173,5 @@ impl Flow {
             self.memory.parked.used(),
             self.parked_disk_bytes.load(Ordering::Relaxed),
         )
-    }
-}
-
-/// Products that are counted apart; clients may call themselves what they like.
-const PRODUCTS_MAX: usize = 64;
-
-/// What flow control did since the node started.
-#[derive(Debug, Default)]
-pub(crate) struct FlowTally {
-    /// For capacity, memory and alarms.
-    pub(crate) holds: [AtomicU64; 3],
-    pub(crate) flow_frames: AtomicU64,
-    /// By what clients call their library. Bounded by [`PRODUCTS_MAX`].
-    ignored: Mutex<BTreeMap<Box<str>, u64>>,
-    pub(crate) timed_out: AtomicU64,
-    pub(crate) no_room: AtomicU64,
-    pub(crate) readings_stopped: AtomicU64,
-    pub(crate) internal_overshoot_bytes: AtomicU64,
-}
-
-pub(crate) fn count(counter: &AtomicU64, by: u64) {
-    counter.fetch_add(by, Ordering::Relaxed);
-}
-
-impl FlowTally {
-    /// A client of this product went on although it was asked to pause, or lost its channel for it.
-    pub(super) fn ignored(&self, product: &str) {
-        let mut ignored = self.ignored.lock();
-        let is_known = ignored.contains_key(product) || ignored.len() < PRODUCTS_MAX;
-        let product = if is_known { product } else { "others" };
-        *ignored.entry(product.into()).or_default() += 1;
-    }
-
-    /// How often clients of each product went on.
-    pub(crate) fn ignored_by_product(&self) -> Vec<(Box<str>, u64)> {
-        let ignored = self.ignored.lock();
-        let counts = ignored.iter();
-        counts
-            .map(|(product, count)| (product.clone(), *count))
-            .collect()
-    }
-
-    pub(crate) fn counts(&self) -> FlowCounts {
-        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        FlowCounts {
-            holds: self.holds.iter().map(load).sum(),
-            holds_for_capacity: load(&self.holds[0]),
-            holds_for_memory: load(&self.holds[1]),
-            holds_for_alarms: load(&self.holds[2]),
-            flow_frames: load(&self.flow_frames),
-            flow_ignored: self.ignored.lock().values().sum(),
-            timed_out: load(&self.timed_out),
-            no_room: load(&self.no_room),
-            readings_stopped: load(&self.readings_stopped),
-            internal_overshoot_bytes: load(&self.internal_overshoot_bytes),
-        }
     }
 }

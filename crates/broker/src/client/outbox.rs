@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use crate::format::message_view::MessageView;
 
 /// Outboxes that a thread writes itself at the end of a turn. With more, their writers are woken: they work
 /// side by side.
@@ -14,21 +14,6 @@ const WRITTEN_HERE_MAX: usize = 4;
 
 /// Bytes waiting in an outbox above which no more deliveries are dispatched to its connection.
 pub const OUTBOX_MARK: usize = 1 << 20;
-
-/// A message as it leaves: slices of the record it lives in.
-#[derive(Clone, Copy, Debug)]
-pub struct MessageView<'a> {
-    /// Exchange of the original publish.
-    pub exchange: &'a str,
-    /// Routing key of the original publish.
-    pub routing_key: crate::format::routing_key::RoutingKey<'a>,
-    /// Raw property block: flag words and fields, as they came in.
-    pub properties: &'a [u8],
-    /// The body.
-    pub body: &'a [u8],
-    /// What `body` lies in, so that large bodies can be referenced instead of copied.
-    pub owner: &'a Bytes,
-}
 
 /// One thing that leaves on a channel.
 #[derive(Clone, Copy, Debug)]

@@ -21,12 +21,11 @@ use super::channel_state::{Deliveries, Holder};
 use crate::base::limits::WAITING_KEPT;
 use crate::engine::Node;
 use crate::queue::Queue;
-use crate::session::SessionShared;
 
 /// What one tenant has in hand, and who waits for it to become less.
 pub(crate) struct InHand {
     holder: Tenant,
-    limit: AtomicU64,
+    pub(crate) limit: AtomicU64,
     count: AtomicU64,
     waiting: Mutex<Waiting>,
     any_waiting: AtomicBool,
@@ -41,14 +40,14 @@ struct Waiting {
     look_at: usize,
 }
 
-struct Waiter {
-    queue: Arc<Queue>,
-    consumer: ConsumerId,
-    holder: HolderId,
+pub(crate) struct Waiter {
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) consumer: ConsumerId,
+    pub(crate) holder: HolderId,
 }
 
 impl InHand {
-    fn new(holder: Tenant, limit: u64) -> Self {
+    pub(crate) fn new(holder: Tenant, limit: u64) -> Self {
         Self {
             holder,
             limit: AtomicU64::new(limit),
@@ -62,7 +61,7 @@ impl InHand {
         }
     }
 
-    fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.count.load(Ordering::SeqCst) < self.limit.load(Ordering::SeqCst)
     }
 
@@ -73,7 +72,7 @@ impl InHand {
         self.count.fetch_update(order, order, one_more).is_ok()
     }
 
-    fn refusal(&self) -> Refusal {
+    pub(crate) fn refusal(&self) -> Refusal {
         Refusal::TenantLimit {
             what: TenantThing::Unacked,
             holder: self.holder.clone(),
@@ -81,7 +80,7 @@ impl InHand {
         }
     }
 
-    fn wait(&self, node: &Node, waiter: Waiter) {
+    pub(crate) fn wait(&self, node: &Node, waiter: Waiter) {
         let mut waiting = self.waiting.lock();
         if waiting.line.len() >= waiting.look_at {
             waiting
@@ -93,7 +92,7 @@ impl InHand {
         self.tell_any(&waiting);
     }
 
-    fn forget(&self, which: impl Fn(&Waiter) -> bool) {
+    pub(crate) fn forget(&self, which: impl Fn(&Waiter) -> bool) {
         if !self.any_waiting.load(Ordering::SeqCst) {
             return;
         }
@@ -119,7 +118,7 @@ impl InHand {
     }
 
     /// Lets consumers go on, one after the other, while there is room.
-    fn wake(&self, node: &Node) {
+    pub(crate) fn wake(&self, node: &Node) {
         let is_due = || self.any_waiting.load(Ordering::SeqCst) && self.has_room();
         // Whoever wakes looks once more when it is done, so that one at a time is enough; a call
         // from within a consumer's dispatch ends here.
@@ -144,7 +143,7 @@ pub(crate) type Counts = SmallVec<[Arc<InHand>; 2]>;
 /// A channel's part in them.
 #[derive(Default)]
 pub(crate) struct Share {
-    counts: Counts,
+    pub(crate) counts: Counts,
     /// What they were told.
     told: u64,
     /// Places of deliveries that are on their way to the channel.
@@ -153,7 +152,7 @@ pub(crate) struct Share {
 
 impl Share {
     /// Takes a place for a delivery, or answers which count is full.
-    fn take(&mut self) -> Result<(), Arc<InHand>> {
+    pub(crate) fn take(&mut self) -> Result<(), Arc<InHand>> {
         for (at, count) in self.counts.iter().enumerate() {
             if !count.take() {
                 for taken in &self.counts[..at] {
@@ -182,7 +181,7 @@ impl Share {
         self.told = now;
     }
 
-    fn replace(&mut self, counts: Counts, in_hand: usize) -> Counts {
+    pub(crate) fn replace(&mut self, counts: Counts, in_hand: usize) -> Counts {
         for count in &self.counts {
             count.count.fetch_sub(self.told, Ordering::SeqCst);
         }
@@ -238,19 +237,6 @@ pub(crate) fn may_take(
     false
 }
 
-/// The place of a message that is being fetched.
-pub(crate) struct Fetching {
-    node: Arc<Node>,
-    holder: Arc<Holder>,
-}
-
-impl Drop for Fetching {
-    fn drop(&mut self) {
-        self.holder.deliveries.lock().arrived(1);
-        self.node.room_in_hand(&self.holder);
-    }
-}
-
 impl Holder {
     /// The limit that keeps its consumers waiting.
     pub(crate) fn full_hands(&self) -> Option<Refusal> {
@@ -265,9 +251,9 @@ impl Holder {
 /// Limits of what is in hand.
 #[derive(Default)]
 pub(crate) struct InHandLimits {
-    counts: Mutex<HashMap<Tenant, Arc<InHand>>>,
+    pub(crate) counts: Mutex<HashMap<Tenant, Arc<InHand>>>,
     /// How many there are.
-    known: AtomicUsize,
+    pub(crate) known: AtomicUsize,
 }
 
 impl InHandLimits {
@@ -277,7 +263,7 @@ impl InHandLimits {
     }
 
     /// Sets or lifts the limit of a tenant that is counted.
-    fn set_limit(&self, tenant: &Tenant, limit: Option<u64>, node: &Node) {
+    pub(crate) fn set_limit(&self, tenant: &Tenant, limit: Option<u64>, node: &Node) {
         let count = {
             let mut counts = self.counts.lock();
             let count = match limit {
@@ -291,152 +277,6 @@ impl InHandLimits {
             let limit = limit.unwrap_or(u64::MAX);
             count.limit.store(limit, Ordering::SeqCst);
             count.wake(node);
-        }
-    }
-}
-
-impl Node {
-    /// Takes a place for a message that a channel wants to fetch.
-    ///
-    /// # Errors
-    /// The user, or the vhost, has as much in hand as its limit allows.
-    pub(crate) fn fetching(
-        self: &Arc<Self>,
-        holder: &Arc<Holder>,
-        no_ack: bool,
-    ) -> Result<Option<Fetching>, Refusal> {
-        if no_ack || !self.in_hand.any() {
-            return Ok(None);
-        }
-        let taken = holder.deliveries.lock().share.take();
-        if let Err(full) = taken {
-            // The place that was given back may be the one that somebody else waits for.
-            self.room_in_hand(holder);
-            return Err(full.refusal());
-        }
-        let (node, holder) = (self.clone(), holder.clone());
-        Ok(Some(Fetching { node, holder }))
-    }
-
-    fn counts_of(&self, holder: &Holder) -> Counts {
-        match self.in_hand.any() {
-            true => holder.deliveries.lock().share.counts.clone(),
-            false => Counts::new(),
-        }
-    }
-
-    /// A channel has less in hand: consumers that waited for it go on. Not to be called under a
-    /// queue's lock.
-    pub(crate) fn room_in_hand(&self, holder: &Holder) {
-        self.wake_waiting(&self.counts_of(holder));
-    }
-
-    /// Those who wait at these counts go on, where there is room.
-    pub(crate) fn wake_waiting(&self, counts: &[Arc<InHand>]) {
-        for count in counts {
-            count.wake(self);
-        }
-    }
-
-    /// A delivery came for a consumer whose queue another node leads. At the limit the consumer is
-    /// paused there.
-    pub(crate) fn took_from_away(
-        &self,
-        queue: &Arc<Queue>,
-        holder: &Arc<Holder>,
-        consumer: ConsumerId,
-    ) {
-        let counts = self.counts_of(holder);
-        let Some(full) = counts.iter().find(|count| !count.has_room()) else {
-            return;
-        };
-        self.pause_away(queue, consumer, Pause::TENANT);
-        let waiter = Waiter {
-            queue: queue.clone(),
-            consumer,
-            holder: holder.id,
-        };
-        full.wait(self, waiter);
-        full.wake(self);
-    }
-
-    /// A consumer that is gone waits no more.
-    pub(crate) fn stop_waiting(&self, holder: &Holder, consumer: ConsumerId) {
-        for count in &self.counts_of(holder) {
-            count.forget(|waiter| waiter.consumer == consumer);
-        }
-    }
-
-    /// A channel that is gone has nothing in hand.
-    pub(crate) fn empty_hands(&self, holder: &Holder) {
-        let counts = holder.deliveries.lock().end_share();
-        for count in &counts {
-            count.forget(|waiter| waiter.holder == holder.id);
-        }
-        self.wake_waiting(&counts);
-    }
-
-    /// A channel's deliveries are counted from here on, if somebody limits them.
-    pub(crate) fn count_in_hand(&self, holder: &Holder) {
-        let SessionShared { options, .. } = &*holder.session;
-        let is_limited = || {
-            let metadata = self.metadata.read();
-            let mut limits = metadata.unacked_limits(&options.user, &options.vhost);
-            limits.next().is_some()
-        };
-        // The node that a guest comes from counts for it.
-        if !holder.session.is_guest() && is_limited() {
-            self.share_out(holder);
-        }
-    }
-
-    /// The limits of a user or a vhost have changed: its channels are counted anew, and consumers
-    /// that may go on do.
-    pub(crate) fn in_hand_limits_changed(&self, tenant: &Tenant) {
-        let limit = self.metadata.read().unacked_limit(tenant);
-        let count = self.in_hand.counts.lock().get(tenant).cloned();
-        let before = count.map(|count| count.limit.load(Ordering::SeqCst));
-        if before == limit {
-            return;
-        }
-        for session in &self.sessions {
-            let options = &session.options;
-            let is_meant = match tenant {
-                Tenant::User(user) => options.user == *user,
-                Tenant::Vhost(vhost) => options.vhost == *vhost,
-            };
-            if !is_meant || session.is_guest() {
-                continue;
-            }
-            let holders = session.channels.lock().clone();
-            holders.iter().for_each(|holder| self.share_out(holder));
-        }
-        self.in_hand.set_limit(tenant, limit, self);
-    }
-
-    /// Puts a channel's deliveries into the counts that its user and vhost have now.
-    fn share_out(&self, holder: &Holder) {
-        // Under the table's lock, so that whoever comes later has read later.
-        let mut table = self.in_hand.counts.lock();
-        let SessionShared { options, .. } = &*holder.session;
-        let limits: SmallVec<[_; 2]> = {
-            let metadata = self.metadata.read();
-            let limits = metadata.unacked_limits(&options.user, &options.vhost);
-            limits.collect()
-        };
-        let counts = limits.into_iter().map(|(tenant, limit)| {
-            let count = table
-                .entry(tenant)
-                .or_insert_with_key(|tenant| Arc::new(InHand::new(tenant.clone(), limit)));
-            count.limit.store(limit, Ordering::SeqCst);
-            count.clone()
-        });
-        let counts: Counts = counts.collect();
-        self.in_hand.known.store(table.len(), Ordering::Release);
-        let mut deliveries = holder.deliveries.lock();
-        if deliveries.open {
-            let in_hand = deliveries.unacked.in_hand();
-            deliveries.share.replace(counts, in_hand);
         }
     }
 }

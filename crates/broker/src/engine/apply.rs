@@ -16,46 +16,18 @@ use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, StateMachine};
 use storage::{ReplayedRecord, StreamId};
 
-use super::Node;
+use super::restore::restore_batch;
 use super::route::keeps;
+use super::{Node, complete};
 use crate::base::clock;
-use crate::format::batch::{BlobPlace, Command, Commands, EntryMeta, Ids};
+use crate::format::batch::{BlobPlace, Command, Commands, EntryMeta, Ids, message_bytes};
+use crate::format::ids::{ENTRY_ID_MAX, entry_id, group_of, ordinal};
 use crate::format::message_ref::Batch;
 use crate::format::placements::Placements;
-use crate::lifecycle::flush::group_of;
-use crate::lifecycle::recovery;
 use crate::log::completion::{self, Origin};
 use crate::queue::{After, Arrivals, Lane, Queue};
 use crate::replication::failover::resync::RollCall;
-use crate::replication::proxy::publish::{message_bytes, refused_places, write_refused};
-
-/// Bits of an entry id that number the publishes of one batch: four million, more than fit into
-/// the staged bytes of a node.
-const ORDINAL_BITS: u32 = 22;
-
-/// The highest entry id that another node may name. Adding to it cannot overflow.
-pub(crate) const ENTRY_ID_MAX: u64 = u64::MAX - (1 << ORDINAL_BITS);
-
-/// The id of the `ordinal`-th publish of a log entry: increasing along the log, the same on every
-/// member and after every restart.
-pub(crate) fn entry_id(index: u64, ordinal: usize) -> EntryId {
-    EntryId(index << ORDINAL_BITS | ordinal as u64)
-}
-
-/// First id that entries after the log entry `index` can have.
-pub(crate) fn first_id_after(index: u64) -> u64 {
-    // The index of a delivery watermark may come from another node.
-    index.saturating_add(1).saturating_mul(1 << ORDINAL_BITS)
-}
-
-/// The log entry that an id comes from.
-pub(crate) fn index_of(id: EntryId) -> u64 {
-    id.0 >> ORDINAL_BITS
-}
-
-fn ordinal(id: EntryId) -> usize {
-    (id.0 & ((1 << ORDINAL_BITS) - 1)) as usize
-}
+use crate::replication::proxy::publish::{refused_places, write_refused};
 
 /// Messages of the batch that follow each other into the same queues, with the same meta.
 struct Published {
@@ -193,7 +165,7 @@ impl QueueGroup {
             payload: entry.payload.clone(),
         };
         let mut touched: Vec<Arc<Queue>> = Vec::new();
-        let kept = recovery::restore_batch(node, &record, &mut |queue| {
+        let kept = restore_batch(node, &record, &mut |queue| {
             let id = QueueId(queue);
             if let Some(last) = touched.last().filter(|last| last.id == id) {
                 return Some(last.clone());
@@ -288,7 +260,7 @@ impl StateMachine for QueueGroup {
             self.keep(&node, &entry);
             if !origins.is_empty() {
                 node.pressure.remove(bytes);
-                completion::tell(&node, &origins, |_| Verdict::Stored);
+                complete::tell(&node, &origins, |_| Verdict::Stored);
             }
             return Bytes::new();
         }
@@ -361,7 +333,7 @@ impl StateMachine for QueueGroup {
             return write_refused(&rejected);
         }
         node.pressure.remove(bytes);
-        completion::tell(&node, &origins, |publish| {
+        complete::tell(&node, &origins, |publish| {
             match rejected.binary_search(&publish) {
                 Ok(_) => Verdict::Rejected,
                 Err(_) => Verdict::Stored,
@@ -390,7 +362,7 @@ impl StateMachine for QueueGroup {
             ?why,
             "rejected pending publishes: the replica group did not confirm their commit"
         );
-        completion::tell(&node, &origins, |_| Verdict::Rejected);
+        complete::tell(&node, &origins, |_| Verdict::Rejected);
     }
 
     fn answered(&self, payload: Bytes, origins: Vec<Origin>, answer: Bytes) {
@@ -404,7 +376,7 @@ impl StateMachine for QueueGroup {
         self.committed(&node, &origins);
         self.landed_outside(&node, &payload);
         let refused = refused_places(&answer);
-        completion::tell(&node, &origins, |publish| {
+        complete::tell(&node, &origins, |publish| {
             match refused.contains(&publish) {
                 true => Verdict::Rejected,
                 false => Verdict::Stored,
@@ -453,31 +425,6 @@ impl StateMachine for QueueGroup {
         if let Some(replication) = &node.replication {
             node.unsettle_group(self.stream, replication.me());
             node.renew_group(self.stream);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entry_ids_increase_along_the_log() {
-        let ids = [
-            entry_id(1, 0),
-            entry_id(1, 1),
-            entry_id(2, 0),
-            entry_id(3, 4_000_000),
-        ];
-        assert!(ids.windows(2).all(|pair| pair[0] < pair[1]));
-        assert!(entry_id(3, 4_000_000).0 < first_id_after(3));
-        assert_eq!(ordinal(entry_id(3, 77)), 77);
-    }
-
-    #[test]
-    fn a_watermark_beyond_all_ids_covers_them_all() {
-        for index in [1 << 42, u64::MAX] {
-            assert_eq!(first_id_after(index), u64::MAX);
         }
     }
 }

@@ -6,96 +6,31 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use amqp::{Properties, Table};
-use broker_core::ExchangeName;
 use broker_core::dead_letter::{self, Death};
+use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use broker_core::router::{RouteRequest, Routed, carbon_copy_keys};
-use tokio::sync::Notify;
-use tokio::time::timeout;
+use broker_core::{ExchangeName, VhostName};
 
-use super::route::{InlineTurn, Route};
+use super::route::Route;
+use super::transient::InlineTurn;
 use super::{Node, delayed};
 use crate::base::clock;
-use crate::base::wait::until;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
 use crate::log::completion::{DeadLetterReceipt, Origin};
-use crate::log::republish_progress::{Progress, ProgressTable};
-use crate::queue::{DeadLetterJob, Queue};
+use crate::log::republish_progress::Progress;
+use crate::queue::Queue;
+use crate::queue::dead_letter::DeadLetterJob;
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::HeldBecause;
 
 thread_local! {
     /// Queues whose dead letters this thread is about to publish; `None` when it is not publishing any.
     static WAITING: RefCell<Option<VecDeque<Arc<Queue>>>> = const { RefCell::new(None) };
-}
-
-/// Dead letters of a queue that are not published yet. One thread at a time is at it, whoever causes further deaths
-/// meanwhile: letters leave in the order in which they died.
-#[derive(Default)]
-pub(crate) struct Departing {
-    waiting: Vec<DeadLetterJob>,
-    is_served: bool,
-    /// Why others are held, and since when (milliseconds since the epoch).
-    pub(crate) held: Option<(HeldBecause, u64)>,
-    /// Which targets have the messages that others refused.
-    pub(crate) progress: ProgressTable,
-}
-
-impl Departing {
-    pub(crate) fn push(&mut self, job: DeadLetterJob) {
-        self.waiting.push(job);
-    }
-
-    /// What is to be published next, by whoever is at it already, or begins.
-    fn next(&mut self, is_at_it: bool) -> Option<Vec<DeadLetterJob>> {
-        if self.is_served && !is_at_it {
-            return None;
-        }
-        self.is_served = !self.waiting.is_empty();
-        self.is_served.then(|| mem::take(&mut self.waiting))
-    }
-}
-
-/// How long an answer waits for dead letters on their way.
-const LETTERS_WITHIN: Duration = Duration::from_millis(100);
-
-/// Dead letters on their way to their queues. Whoever has rejected a message and asks the next question finds it
-/// where it went.
-#[derive(Default)]
-pub(crate) struct LettersUnderWay {
-    departed: AtomicU64,
-    landed: AtomicU64,
-    news: Notify,
-}
-
-impl LettersUnderWay {
-    pub(crate) fn departed(&self) {
-        self.departed.fetch_add(1, Ordering::AcqRel);
-    }
-
-    pub(crate) fn landed(&self) {
-        self.landed.fetch_add(1, Ordering::AcqRel);
-        self.news.notify_waiters();
-    }
-
-    /// Returns when about all that have departed by now have landed, and soon in any case: a queue may be without
-    /// its majority.
-    pub(crate) async fn all_landed(&self) {
-        let departed = self.departed.load(Ordering::Acquire);
-        let have_landed = || self.landed.load(Ordering::Acquire) >= departed;
-        if have_landed() {
-            return;
-        }
-        // Late ones are no fault of whoever asks.
-        let _ = timeout(LETTERS_WITHIN, until(&self.news, have_landed)).await;
-    }
 }
 
 /// Sends the dead letters of a queue on their way.
@@ -309,5 +244,21 @@ impl Letter<'_> {
                  dead-letter exchanges of these queues");
         }
         cycle
+    }
+}
+
+impl Node {
+    /// Something was declared or bound in a vhost: dead letters that are held may go now.
+    pub(super) fn retry_dead_letters(&self, vhost: &VhostName) {
+        self.retry_dead_letters_of(|queue| queue.vhost == *vhost);
+    }
+
+    pub(crate) fn retry_dead_letters_of(&self, which: impl Fn(&Queue) -> bool) {
+        let holding: Vec<QueueId> = self.holding_dead_letters.lock().iter().copied().collect();
+        for queue in holding.into_iter().filter_map(|id| self.queue(id)) {
+            if which(&queue) {
+                queue.retry_dead_letters(self);
+            }
+        }
     }
 }

@@ -18,7 +18,8 @@ use super::dead_letter::send_kept;
 use super::route::Route;
 use crate::base::clock;
 use crate::format::batch::{EntryMeta, NewMessage};
-use crate::queue::{DeadLetterJob, Queue};
+use crate::queue::Queue;
+use crate::queue::dead_letter::DeadLetterJob;
 use crate::stats::incidents::HeldBecause;
 
 const DELAY_HEADER: &str = "x-delay";

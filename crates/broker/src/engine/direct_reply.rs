@@ -13,13 +13,14 @@ use bytes::Bytes;
 use cluster::NodeId;
 use dashmap::DashMap;
 
-use super::Node;
-use super::firehose::{self, TraceCopy};
+use super::{Node, firehose};
 use crate::base::generated_name;
 use crate::client::channel_state::Holder;
-use crate::client::outbox::{MessageView, Outgoing};
+use crate::client::outbox::Outgoing;
+use crate::client::trace::TraceCopy;
 use crate::format::batch::NewMessage;
-use crate::queue::deliver::without_blind_copies;
+use crate::format::blind_copies::without_blind_copies;
+use crate::format::message_view::MessageView;
 
 /// The pseudo-queue that requesters consume from, and write into `reply_to`.
 pub(crate) const REPLY_QUEUE: &str = "amq.rabbitmq.reply-to";

@@ -14,7 +14,8 @@ use broker_core::{ExchangeName, VhostName};
 use dashmap::DashMap;
 
 use super::Node;
-use super::route::{InlineTurn, Route};
+use super::route::Route;
+use super::transient::InlineTurn;
 use crate::base::clock;
 use crate::format::batch::{self, Blob, EntryMeta, NewMessage};
 use crate::log::completion::Origin;

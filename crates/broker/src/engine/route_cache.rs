@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use super::Node;
 use super::route::Route;
 use crate::base::limits::ROUTES_CACHED_MAX;
+use crate::base::names::is_same_name;
 use crate::stats::exchange::ExchangeTraffic;
 
 type RoutesByKey = HashMap<Box<[u8]>, Arc<Route>>;
@@ -147,13 +148,4 @@ impl RouteCache {
         keys.insert(routing_key.into(), route.clone());
         self.last = Some(route.clone());
     }
-}
-
-/// Whether two names are the same, where one of them is often the default exchange's. An empty name of
-/// ours has no memory: the C library's comparison of no bytes reads there with a masked instruction on
-/// processors that have one, and being kept from faulting costs those hundreds of cycles.
-#[inline]
-pub(crate) fn is_same_name(one: impl AsRef<[u8]>, other: impl AsRef<[u8]>) -> bool {
-    let (one, other) = (one.as_ref(), other.as_ref());
-    one.len() == other.len() && (one.is_empty() || one == other)
 }

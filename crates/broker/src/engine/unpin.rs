@@ -10,9 +10,7 @@ use std::sync::{Arc, Weak};
 use broker_core::Timestamp;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::Position;
 
 use super::Node;
 use crate::format::message_ref::{Batch, Content};
@@ -118,29 +116,6 @@ impl Watched {
             _ => None,
         })
         .collect()
-    }
-}
-
-impl Content {
-    /// The same with the blob copied out of its batch.
-    fn detached(&self) -> Self {
-        let Content::Resident { batch, at, len } = self else {
-            return self.clone();
-        };
-        let Some(blob) = batch.bytes.get(*at as usize..(*at + *len) as usize) else {
-            return self.clone();
-        };
-        let record = batch.at.zip(batch.offset_in_file(*at));
-        let own = Batch {
-            bytes: Bytes::copy_from_slice(blob),
-            at: record.map(|(record, offset)| Position { offset, ..record }),
-            shared: Box::default(),
-        };
-        Content::Resident {
-            batch: Arc::new(own),
-            at: 0,
-            len: *len,
-        }
     }
 }
 

@@ -22,9 +22,9 @@ use broker_core::{Timestamp, dead_letter};
 use bytes::{Buf, BufMut, Bytes};
 
 use super::delivery_state::{COUNTED_BYTES, Counted, Standing};
+use super::message_view::MessageView;
 use super::routing_key::RoutingKey;
-use crate::client::outbox::MessageView;
-use crate::engine::route_cache::is_same_name;
+use crate::base::names::is_same_name;
 
 /// Version octet every batch begins with.
 pub(crate) const BATCH_VERSION: u8 = 1;
@@ -584,6 +584,17 @@ pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<Lengths> {
         body.len(),
         flags & BLOB_DEAD_LETTERED != 0,
     ))
+}
+
+/// Bytes of the messages in a batch, as `Pressure` counts them.
+pub(crate) fn message_bytes(payload: &[u8]) -> usize {
+    let commands = Commands::of(payload).into_iter().flatten();
+    commands
+        .map(|command| match command {
+            Ok(Command::Publish { blob_len, .. }) => blob_len as usize,
+            _ => 0,
+        })
+        .sum()
 }
 
 #[cfg(test)]

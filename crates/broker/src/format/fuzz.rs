@@ -8,7 +8,7 @@ use broker_core::queue::EntryId;
 use super::batch::{self, Blob, BlobPlace, Command, Commands, EntryMeta, NewMessage};
 use super::checkpoint::{Checkpoint, Ledger};
 use super::delivery_state::{Counted, Standing};
-use crate::engine::apply::first_id_after;
+use super::ids::first_id_after;
 
 /// Runs one input. Returns whether it is a valid batch or a valid checkpoint.
 ///

@@ -8,10 +8,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 use storage::{FileId, Position, StoreId, StreamId};
 
-use crate::replication::stream_of_control;
-
-/// The store of the metadata; queue ids never get there.
-pub(crate) const METADATA_STORE: StoreId = StoreId(u64::MAX);
+use super::ids::{METADATA_STORE, stream_of_control};
 
 #[derive(Debug, Default)]
 pub(crate) struct Files {
@@ -146,7 +143,7 @@ mod tests {
         for store in [
             METADATA_STORE,
             StoreId(7),
-            crate::replication::control_store(stream),
+            crate::format::ids::control_store(stream),
             StoreId(3),
         ] {
             files.note_store(in_file(1), stream, 1, store);

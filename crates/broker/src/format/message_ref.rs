@@ -91,6 +91,27 @@ impl Content {
             Content::Paged(location) => Some((Tier::Paged, location)),
         }
     }
+
+    /// The same with the blob copied out of its batch.
+    pub(crate) fn detached(&self) -> Self {
+        let Content::Resident { batch, at, len } = self else {
+            return self.clone();
+        };
+        let Some(blob) = batch.bytes.get(*at as usize..(*at + *len) as usize) else {
+            return self.clone();
+        };
+        let record = batch.at.zip(batch.offset_in_file(*at));
+        let own = Batch {
+            bytes: Bytes::copy_from_slice(blob),
+            at: record.map(|(record, offset)| Position { offset, ..record }),
+            shared: Box::default(),
+        };
+        Content::Resident {
+            batch: Arc::new(own),
+            at: 0,
+            len: *len,
+        }
+    }
 }
 
 /// Bit of a segment's number that says of a handle at rest that it was `Paged`; no store comes to so many

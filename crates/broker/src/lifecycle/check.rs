@@ -17,12 +17,11 @@ use serde::Serialize;
 use storage::{Checked, Found, StorageError, StreamId};
 
 use super::data_loss;
-use super::flush::METADATA_STREAM;
 use super::stored_state::StoredState;
 use crate::base::error::OpenError;
-use crate::engine::apply::entry_id;
 use crate::engine::route::keeps;
 use crate::format::batch::{Blob, Command, Commands};
+use crate::format::ids::{METADATA_STREAM, entry_id};
 
 /// Files of salvaged messages that are open at once.
 const OPEN_MAX: usize = 128;

@@ -9,13 +9,12 @@ use broker_core::metadata::{Metadata, QueueId, QueueRecord};
 use broker_core::queue::EntryId;
 use storage::{Checked, Found, Loss, LostFile, Recovery, Repair, Storage, StorageError, StoreId};
 
-use super::flush::stream_of;
 use super::member_repair;
 use super::stored_state::StoredState;
 use crate::base::data_dir::RESTORING;
 use crate::base::error::OpenError;
-use crate::engine::apply::index_of;
 use crate::engine::delayed;
+use crate::format::ids::{index_of, stream_of};
 use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
 

@@ -16,10 +16,9 @@ use broker_core::queue::EntryId;
 use broker_core::settings::QueueKind;
 use storage::{Checked, DURABLE_ENTRIES, LostFile, Selection, StorageError, StoreId};
 
-use super::flush::stream_of;
 use super::stored_state::StoredState;
 use crate::base::data_dir::{self, RESTORED};
-use crate::engine::apply::index_of;
+use crate::format::ids::{index_of, stream_of};
 use crate::log::LOCAL_LANE;
 
 const BUILDING: &str = "refetch.tmp";

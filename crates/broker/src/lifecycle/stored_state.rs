@@ -10,14 +10,12 @@ use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
 use storage::{Checked, FileId, Found, StorageError, StoreId, StreamId};
 
-use super::flush::METADATA_STREAM;
 use crate::base::data_dir::IDENTITY;
 use crate::format::batch::{Command, Commands};
 use crate::format::checkpoint::Checkpoint;
-use crate::format::journal_index::METADATA_STORE;
+use crate::format::ids::{METADATA_STORE, METADATA_STREAM, stream_of_control};
 use crate::metadata::MetadataStore;
 use crate::options::BrokerOptions;
-use crate::replication::stream_of_control;
 
 /// What must be known of everything before a message can be told dead or alive.
 pub(crate) struct StoredState {

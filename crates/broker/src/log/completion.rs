@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use broker_core::Refusal;
 use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
@@ -13,8 +12,6 @@ use parking_lot::Mutex;
 use super::Lot;
 use super::republish_progress::Progress;
 use crate::client::channel_state::Holder;
-use crate::client::outbox::Outgoing;
-use crate::client::signals::Signal;
 use crate::engine::Node;
 use crate::replication::proxy::publish::AwayReceipt;
 use crate::stats::incidents::HeldBecause;
@@ -79,7 +76,7 @@ impl Origin {
     }
 
     /// How many messages it stands for.
-    fn messages(&self) -> usize {
+    pub(crate) fn messages(&self) -> usize {
         match self {
             Origin::Channel { count, .. } => *count as usize,
             Origin::Ends(_) => 0,
@@ -116,7 +113,7 @@ impl Origin {
 /// part had to wait for a queue, whoever settles the last part.
 #[derive(Debug)]
 pub(crate) struct CommitReceipt {
-    refused: AtomicBool,
+    pub(crate) refused: AtomicBool,
     /// Parts without a verdict, and the channel itself.
     open: AtomicU32,
 }
@@ -165,7 +162,7 @@ impl DeadLetterReceipt {
         }
     }
 
-    fn verdict(&self, node: &Node, targets: &[QueueId], verdict: Verdict) {
+    pub(crate) fn verdict(&self, node: &Node, targets: &[QueueId], verdict: Verdict) {
         match verdict {
             Verdict::Stored => self.taken.lock().extend_from_slice(targets),
             Verdict::Rejected => self.rejected.store(true, Ordering::Release),
@@ -197,115 +194,4 @@ pub(crate) fn lots(origins: &[Origin]) -> impl Iterator<Item = Lot> {
         Origin::Ends(lot) => Some(*lot),
         _ => None,
     })
-}
-
-/// Tells each origin its verdict; confirms of one channel leave together, after the last of them.
-/// `verdict_of` is asked by the place of a message among all of them.
-pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -> Verdict) {
-    let mut at = 0;
-    for run in origins.chunk_by(are_of_one_channel) {
-        match &run[0] {
-            Origin::Channel { holder, .. } => tell_channel(holder, run, at, &verdict_of),
-            Origin::Commit { holder, receipt } => {
-                if verdict_of(at) == Verdict::Rejected {
-                    receipt.refused.store(true, Ordering::Release);
-                }
-                if receipt.settled() {
-                    answer_late(holder, receipt);
-                }
-                holder.session.landed(1);
-            }
-            Origin::DeadLetter { receipt, targets } => {
-                receipt.verdict(node, targets, verdict_of(at));
-            }
-            Origin::Away { receipt, place } => {
-                receipt.verdict(node, *place, verdict_of(at));
-            }
-            Origin::Mark {
-                from,
-                group,
-                mark,
-                falls,
-            } => {
-                if verdict_of(at) == Verdict::Stored {
-                    node.mark_landed(*from, *group, *mark, *falls);
-                }
-            }
-            Origin::Letter => {
-                node.letters.landed();
-            }
-            Origin::Ends(_) | Origin::Nobody => {}
-        }
-        at += messages(run);
-    }
-}
-
-/// The last part of a commit that had to wait is settled.
-fn answer_late(holder: &Holder, receipt: &CommitReceipt) {
-    // The channel's number may be in use again.
-    if holder.flow.lock().ended {
-        return;
-    }
-    let session = &holder.session;
-    match receipt.was_refused() {
-        false => {
-            session
-                .options
-                .outbox
-                .push(holder.number, &[Outgoing::CommitOk]);
-        }
-        true => session.signals.send(Signal::CloseChannel {
-            number: holder.number,
-            refusal: Refusal::PartialTransaction,
-        }),
-    }
-}
-
-fn are_of_one_channel(one: &Origin, other: &Origin) -> bool {
-    match (one, other) {
-        (Origin::Channel { holder: one, .. }, Origin::Channel { holder: other, .. }) => {
-            Arc::ptr_eq(one, other)
-        }
-        _ => false,
-    }
-}
-
-/// Folds consecutive numbers with one verdict into ranges.
-fn tell_channel(
-    holder: &Arc<Holder>,
-    origins: &[Origin],
-    first: usize,
-    verdict_of: &impl Fn(usize) -> Verdict,
-) {
-    let mut open: Option<(u64, u64, Verdict)> = None;
-    let mut end = first;
-    for origin in origins {
-        let places = end..end + origin.messages();
-        end = places.end;
-        let Origin::Channel {
-            number: Some(first_number),
-            ..
-        } = origin
-        else {
-            continue;
-        };
-        for (verdict, number) in places.map(verdict_of).zip(*first_number..) {
-            open = match open {
-                Some((from, to, same)) if same == verdict && number == to + 1 => {
-                    Some((from, number, verdict))
-                }
-                previous => {
-                    if let Some((from, to, verdict)) = previous {
-                        holder.confirmed(from..=to, verdict);
-                    }
-                    Some((number, number, verdict))
-                }
-            };
-        }
-    }
-    if let Some((from, to, verdict)) = open {
-        holder.confirmed(from..=to, verdict);
-        holder.send_confirms();
-    }
-    holder.session.landed((end - first) as u64);
 }

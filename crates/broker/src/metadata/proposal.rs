@@ -29,7 +29,7 @@ const PROBE: MetadataChange = MetadataChange::RemoveQueue {
 };
 
 /// What is heard of a change.
-pub(super) enum Fate {
+pub(crate) enum Fate {
     Applied(Answered),
     /// It may still be applied.
     GivenUp,
@@ -37,7 +37,7 @@ pub(super) enum Fate {
     Skipped,
 }
 
-pub(super) struct Asking {
+pub(crate) struct Asking {
     /// This node's number.
     pub(super) node: u64,
     /// By ticket; two at most for each change that somebody waits for.
@@ -105,7 +105,7 @@ impl Asking {
         });
     }
 
-    pub(super) fn tell(&self, ticket: u64, fate: Fate) {
+    pub(crate) fn tell(&self, ticket: u64, fate: Fate) {
         if let Some(open) = self.open.lock().get(&ticket) {
             let _ = open.send(fate);
         }

@@ -26,10 +26,11 @@ use super::wait_list::Lines;
 use crate::base::clock;
 use crate::client::channel_block::Cause;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
-use crate::engine::route::{InlineTurn, Route};
+use crate::engine::route::Route;
+use crate::engine::transient::InlineTurn;
+use crate::engine::{Node, complete};
 use crate::format::batch::Blob;
-use crate::log::completion::{self, Origin};
+use crate::log::completion::Origin;
 use crate::resources::memory::ENTRY_BYTES;
 use crate::stats::incidents::IncidentKind;
 
@@ -323,7 +324,7 @@ impl Gate {
         self.note(node, queue, now, &mut state);
         if state.fullness.is_overfull() {
             let overshoot = &node.flow.tally.internal_overshoot_bytes;
-            crate::client::flow::count(overshoot, load.bytes);
+            crate::stats::flow::count(overshoot, load.bytes);
         }
     }
 
@@ -605,7 +606,7 @@ impl Gate {
         };
         if !overdue.is_empty() {
             let messages = overdue.len() as u64;
-            crate::client::flow::count(&node.flow.tally.timed_out, messages);
+            crate::stats::flow::count(&node.flow.tally.timed_out, messages);
             node.incident(queue, IncidentKind::WaitedTooLong { messages });
             tell_parked(node, overdue, Verdict::Rejected);
         }
@@ -703,5 +704,5 @@ pub(crate) fn tell_parked(node: &Node, parked: Vec<Parked>, verdict: Verdict) {
     for origin in &origins {
         origin.departs();
     }
-    completion::tell(node, &origins, |_| verdict);
+    complete::tell(node, &origins, |_| verdict);
 }

@@ -1,17 +1,20 @@
-//! What a queue knows of those who use it, beside what its machine does: channels, consumers' tags and arguments, and what
-//! they did. It takes one word until somebody comes.
-//!
-//! Knows no rules.
+//! The consumers of a queue: adding, pausing and removing them, and what the queue keeps about them
+//! beside its state machine (channels, tags, arguments and counters). That takes one word until the
+//! first client comes.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, LazyLock};
 
 use amqp::Table;
 use broker_core::ConsumerTag;
-use broker_core::queue::{ConsumerId, HolderId};
+use broker_core::metadata::QueueGone;
+use broker_core::queue::{Consumer, ConsumerId, HolderId, Pause, QueueFault, ReturnCause};
 use rustc_hash::FxHashMap;
 
+use super::{After, Queue, QueueState};
+use crate::base::clock;
 use crate::client::channel_state::Holder;
+use crate::engine::Node;
 use crate::stats::traffic::QueueTraffic;
 
 /// Those who use a queue.
@@ -73,5 +76,137 @@ impl DerefMut for LazyClients {
     #[inline]
     fn deref_mut(&mut self) -> &mut Clients {
         self.0.get_or_insert_default()
+    }
+}
+
+impl Queue {
+    /// Adds a consumer that is silent until it is resumed from [`Pause::WINDOW`].
+    pub(crate) fn add_consumer(
+        self: &Arc<Self>,
+        node: &Node,
+        holder: &Arc<Holder>,
+        consumer: Consumer,
+        after: &mut After,
+    ) -> Result<(), QueueFault> {
+        let now = clock::now();
+        let mut state = self.state.lock();
+        if state.is_ending(now) {
+            return Err(QueueFault::BeingDeleted);
+        }
+        if self.has_stepped_down(node, &state) {
+            return Ok(());
+        }
+        let (id, tag) = (consumer.id, consumer.tag.clone());
+        let (machine, effects) = state.machine_and_effects();
+        machine.add_consumer(now, consumer, effects)?;
+        state.clients.add_consumer(holder, id, tag);
+        self.run(node, now, &mut state, after);
+        Ok(())
+    }
+
+    /// Keeps a consumer's arguments for listings.
+    pub(crate) fn note_arguments(&self, consumer: ConsumerId, arguments: Table) {
+        let mut state = self.state.lock();
+        if state.clients.tags.contains_key(&consumer) {
+            state.clients.arguments.insert(consumer, arguments);
+        }
+    }
+
+    /// Whether the consumer is still one of the queue's.
+    pub(crate) fn has_consumer(&self, consumer: ConsumerId) -> bool {
+        self.state.lock().clients.tags.contains_key(&consumer)
+    }
+
+    /// Lifts one reason for a consumer's silence and dispatches.
+    pub(crate) fn resume(self: &Arc<Self>, node: &Node, consumer: ConsumerId, pause: Pause) {
+        node.note_pause(consumer, pause, false);
+        if node.is_away(self) {
+            return node.resume_away(self, consumer, pause);
+        }
+        let mut after = After::default();
+        self.act(node, &mut after, |machine, _, _| {
+            machine.resume(consumer, pause);
+        });
+        node.carry_out(self, after);
+    }
+
+    /// Silences a consumer.
+    pub(crate) fn pause(&self, consumer: ConsumerId, pause: Pause) {
+        self.state.lock().machine.pause(consumer, pause);
+    }
+
+    /// No consumer gets more while what it holds has so many bytes; `None` ends that.
+    pub(crate) fn set_byte_credit(self: &Arc<Self>, node: &Node, bytes: Option<u64>) {
+        let now = clock::now();
+        let mut after = After::default();
+        let mut state = self.state.lock();
+        if state.machine.set_byte_credit(bytes) {
+            self.run(node, now, &mut state, &mut after);
+        }
+        drop(state);
+        node.carry_out(self, after);
+    }
+
+    /// `basic.cancel`: what the consumer holds stays with its channel.
+    pub(crate) fn remove_consumer(
+        self: &Arc<Self>,
+        node: &Node,
+        consumer: ConsumerId,
+        after: &mut After,
+    ) {
+        node.remove_attachment(self, consumer);
+        if node.is_away(self) {
+            return;
+        }
+        let now = clock::now();
+        let mut state = self.state.lock();
+        let (machine, effects) = state.machine_and_effects();
+        let removed = machine.remove_consumer(now, consumer, effects);
+        state.clients.forget_consumer(consumer);
+        self.run(node, now, &mut state, after);
+        if removed && self.is_abandoned(&state) {
+            state.ending_since = Some(now);
+            after.gone = Some(QueueGone::AutoDeleted);
+        }
+    }
+
+    /// The channel is gone: its consumers leave and what it holds goes back.
+    pub(crate) fn detach(
+        self: &Arc<Self>,
+        node: &Node,
+        holder: HolderId,
+        cause: ReturnCause,
+        after: &mut After,
+    ) {
+        node.forget_channel(self, holder);
+        if node.is_away(self) {
+            return node.detach_away(self, holder, cause);
+        }
+        let now = clock::now();
+        let mut state = self.state.lock();
+        if state.deleted {
+            return;
+        }
+        let consumers = Vec::from_iter(state.machine.consumers_of(holder));
+        let (machine, effects) = state.machine_and_effects();
+        machine.detach(now, holder, cause, effects);
+        state.clients.holders.remove(&holder);
+        self.run(node, now, &mut state, after);
+        for consumer in &consumers {
+            state.clients.forget_consumer(*consumer);
+        }
+        if !consumers.is_empty() && self.is_abandoned(&state) {
+            state.ending_since = Some(now);
+            after.gone = Some(QueueGone::AutoDeleted);
+        }
+    }
+
+    /// The channel is about to be detached: it gets nothing more.
+    pub(crate) fn silence(&self, holder: HolderId) {
+        self.state.lock().machine.silence(holder);
+    }
+
+    fn is_abandoned(&self, state: &QueueState) -> bool {
+        self.auto_delete && !state.deleted && state.machine.counts().consumers == 0
     }
 }

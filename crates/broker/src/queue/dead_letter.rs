@@ -1,20 +1,23 @@
-//! What a queue tells of its messages' ends and troubles: deaths, dead letters that are held, late
-//! deliveries, poison loops.
+//! The queue's part in dead-lettering: it counts deaths, lines up their dead letters, and keeps
+//! those that no target has taken. `engine::dead_letter` publishes them.
 
+use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{Effect, Effects, EntryId, HolderId, Past, TimedOut, TimeoutAction};
+use broker_core::queue::{EntryId, HolderId, Past};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
-use super::{After, DeadLetterJob, Lane, Queue, QueueState};
+use super::{After, Queue, QueueState};
 use crate::base::clock;
-use crate::client::channel_state::Holder;
+use crate::base::wait::until;
 use crate::engine::Node;
-use crate::format::delivery_state::{Counted, Standing};
-use crate::format::message_ref::Content;
-use crate::log::republish_progress::{Destination, Progress};
+use crate::format::message_ref::{Content, LoadedBlob};
+use crate::log::republish_progress::{Destination, Progress, ProgressTable};
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::{HeldBecause, IncidentKind};
 
@@ -106,95 +109,6 @@ impl Queue {
         }
     }
 
-    /// A message stays in the queue, counted and standing so: the log learns of it.
-    pub(super) fn stands(
-        &self,
-        node: &Node,
-        state: &mut QueueState,
-        id: EntryId,
-        counts: (u32, u32),
-        standing: Standing,
-    ) {
-        let entry = state.machine.entry(id);
-        let logged = entry.is_some_and(|entry| entry.content.is_logged());
-        if let (Lane::Group(group), true) = (self.lane, logged) {
-            let counted = Counted {
-                delivery_count: counts.0,
-                acquired_count: counts.1,
-                standing,
-            };
-            state.ledger.returned(id, counted);
-            node.groups.returned(group, self.id, id, counted);
-        }
-    }
-
-    /// Late deliveries have been taken back: their tags mean nothing any more, before the same
-    /// messages go out again under others.
-    pub(super) fn withdraw_late(
-        &self,
-        node: &Node,
-        state: &QueueState,
-        effects: &Effects<Content>,
-    ) {
-        for effect in effects {
-            let Effect::TimedOut(late) = effect else {
-                continue;
-            };
-            node.tell_late(self.id, late);
-            if late.action == TimeoutAction::CloseChannel {
-                continue;
-            }
-            if let Some(holder) = state.clients.holders.get(&late.holder) {
-                holder.withdraw(self.id, &late.entries);
-            }
-        }
-    }
-
-    /// What is told of late deliveries. Before their tags are withdrawn: it names one.
-    pub(super) fn about_late(
-        &self,
-        state: &QueueState,
-        effects: &Effects<Content>,
-    ) -> Vec<(Arc<Holder>, TimedOut, IncidentKind)> {
-        let late = effects.iter().filter_map(|effect| match effect {
-            Effect::TimedOut(late) => Some(&**late),
-            _ => None,
-        });
-        let told = late.filter_map(|late| {
-            let holder = state.clients.holders.get(&late.holder)?;
-            let tag = holder.deliveries.lock().unacked.tag_of(self.id, late.entry);
-            let kind = IncidentKind::DeliveryTimedOut {
-                consumer: late.tag.clone(),
-                client: holder.session.client_name(),
-                channel: holder.number,
-                delivery_tag: tag.map(|tag| tag.0),
-                timeout_ms: late.timeout_ms,
-                action: late.action,
-            };
-            Some((holder.clone(), late.clone(), kind))
-        });
-        told.collect()
-    }
-
-    pub(super) fn poison_loop(
-        &self,
-        node: &Node,
-        state: &QueueState,
-        id: EntryId,
-        giver: (HolderId, Option<ConsumerTag>),
-        returns: u32,
-    ) {
-        let holder = state.clients.holders.get(&giver.0);
-        let client = holder.map_or_else(String::new, |holder| holder.session.client_name());
-        let kind = IncidentKind::PoisonLoop {
-            consumer: giver.1,
-            client,
-            entry: id.0,
-            returns,
-        };
-        node.incident(self, kind);
-    }
-
     /// At-least-once dead letters: all targets have the message, or why not.
     pub(crate) fn dead_lettered(
         self: &Arc<Self>,
@@ -249,21 +163,87 @@ impl Queue {
         node.incident(self, kind);
     }
 
-    // --- A client's word on a delivery. ---
-
-    /// Pushes the deadline of a delivery back. Answers whether the channel holds it.
-    pub(crate) fn extend(self: &Arc<Self>, node: &Node, holder: HolderId, entry: EntryId) -> bool {
-        let mut extended = false;
-        let mut after = After::default();
-        self.act(node, &mut after, |machine, now, _| {
-            extended = machine.extend(now, holder, entry);
-        });
-        node.carry_out(self, after);
-        extended
-    }
-
     /// Keeps an application's reason for a delivery. Answers whether the channel holds it.
     pub(crate) fn note_reason(&self, holder: HolderId, entry: EntryId, reason: &str) -> bool {
         self.with_state(|state| state.machine.note_reason(holder, entry, reason))
+    }
+}
+
+/// A message that leaves a queue for its dead-letter exchange.
+#[derive(Debug)]
+pub(crate) struct DeadLetterJob {
+    pub(crate) entry: EntryId,
+    /// The message; `None` if what is stored is damaged.
+    pub(crate) loaded: Option<LoadedBlob>,
+    pub(crate) reason: DeathReason,
+    pub(crate) delivery_count: u32,
+    pub(crate) acquired_count: u32,
+    /// The queue keeps the message until every target has confirmed.
+    pub(crate) kept: bool,
+    /// What it went through, if anything is known.
+    pub(crate) past: Option<Box<Past>>,
+    /// What earlier attempts have achieved.
+    pub(crate) progress: Progress,
+}
+
+/// Dead letters of a queue that are not published yet. One thread at a time is at it, whoever causes further deaths
+/// meanwhile: letters leave in the order in which they died.
+#[derive(Default)]
+pub(crate) struct Departing {
+    waiting: Vec<DeadLetterJob>,
+    is_served: bool,
+    /// Why others are held, and since when (milliseconds since the epoch).
+    pub(crate) held: Option<(HeldBecause, u64)>,
+    /// Which targets have the messages that others refused.
+    pub(crate) progress: ProgressTable,
+}
+
+impl Departing {
+    pub(crate) fn push(&mut self, job: DeadLetterJob) {
+        self.waiting.push(job);
+    }
+
+    /// What is to be published next, by whoever is at it already, or begins.
+    pub(crate) fn next(&mut self, is_at_it: bool) -> Option<Vec<DeadLetterJob>> {
+        if self.is_served && !is_at_it {
+            return None;
+        }
+        self.is_served = !self.waiting.is_empty();
+        self.is_served.then(|| mem::take(&mut self.waiting))
+    }
+}
+
+/// How long an answer waits for dead letters on their way.
+const LETTERS_WITHIN: Duration = Duration::from_millis(100);
+
+/// Dead letters on their way to their queues. Whoever has rejected a message and asks the next question finds it
+/// where it went.
+#[derive(Default)]
+pub(crate) struct LettersUnderWay {
+    departed: AtomicU64,
+    landed: AtomicU64,
+    news: Notify,
+}
+
+impl LettersUnderWay {
+    pub(crate) fn departed(&self) {
+        self.departed.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(crate) fn landed(&self) {
+        self.landed.fetch_add(1, Ordering::AcqRel);
+        self.news.notify_waiters();
+    }
+
+    /// Returns when about all that have departed by now have landed, and soon in any case: a queue may be without
+    /// its majority.
+    pub(crate) async fn all_landed(&self) {
+        let departed = self.departed.load(Ordering::Acquire);
+        let have_landed = || self.landed.load(Ordering::Acquire) >= departed;
+        if have_landed() {
+            return;
+        }
+        // Late ones are no fault of whoever asks.
+        let _ = timeout(LETTERS_WITHIN, until(&self.news, have_landed)).await;
     }
 }

@@ -14,9 +14,10 @@ use smallvec::SmallVec;
 use super::{Queue, QueueState, Unreadable};
 use crate::client::channel_state::Holder;
 use crate::client::outbox::{OUTBOX_MARK, Outgoing};
+use crate::client::trace::TraceCopy;
 use crate::engine::Node;
-use crate::engine::firehose::TraceCopy;
 use crate::format::batch::Blob;
+use crate::format::blind_copies::BLIND_COPIES;
 use crate::format::message_ref::{Content, LoadedBlob};
 use crate::stats::traffic::QueueTraffic;
 
@@ -176,17 +177,6 @@ fn find_blob<'a>(
         }
     };
     Some((Blob::parse_expecting(bytes, names)?, owner))
-}
-
-/// The header with the keys that no consumer may see.
-pub(crate) const BLIND_COPIES: &str = "BCC";
-
-/// The property block without blind copies, which are nobody's business but the publisher's.
-pub(crate) fn without_blind_copies(properties: Properties<'_>) -> Option<Vec<u8>> {
-    let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
-        headers.remove(BLIND_COPIES);
-    });
-    Some(edited.ok()?.build())
 }
 
 /// The property block as the consumer sees it, where it differs from the stored one: without

@@ -11,8 +11,8 @@ use broker_core::queue::{EntryId, QueueMachine};
 
 use super::{After, Lane, Queue, QueueState};
 use crate::engine::Node;
-use crate::engine::apply::{first_id_after, index_of};
 use crate::format::checkpoint::{MARK_AHEAD, MARK_REST};
+use crate::format::ids::{first_id_after, index_of};
 use crate::format::message_ref::Content;
 use crate::log::Ended;
 

@@ -17,10 +17,10 @@ use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
 use super::{Lane, Queue, QueueState};
 use crate::engine::Node;
-use crate::engine::apply::first_id_after;
+use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{Checkpoint, Ledger};
+use crate::format::ids::first_id_after;
 use crate::format::message_ref::{Content, stored_at_rest};
-use crate::lifecycle::flush::Attributes;
 
 /// The state of a queue behind its lock. Whoever takes it finds everything in it.
 pub(crate) struct StateLock(Mutex<QueueState>);

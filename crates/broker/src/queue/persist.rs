@@ -7,8 +7,9 @@ use broker_core::queue::{Delivery, EntryId};
 
 use super::{After, Lane, Queue, QueueState};
 use crate::engine::Node;
-use crate::engine::apply::index_of;
 use crate::format::checkpoint::Ledger;
+use crate::format::delivery_state::{Counted, Standing};
+use crate::format::ids::index_of;
 use crate::format::message_ref::Content;
 
 impl Queue {
@@ -159,6 +160,28 @@ impl Queue {
             let ended = state.uncommitted.as_mut().map(|own| &mut own.ended);
             node.groups.forget(group, self.id, gone, ended);
             gone.clear();
+        }
+    }
+
+    /// A message stays in the queue, counted and standing so: the log learns of it.
+    pub(super) fn stands(
+        &self,
+        node: &Node,
+        state: &mut QueueState,
+        id: EntryId,
+        counts: (u32, u32),
+        standing: Standing,
+    ) {
+        let entry = state.machine.entry(id);
+        let logged = entry.is_some_and(|entry| entry.content.is_logged());
+        if let (Lane::Group(group), true) = (self.lane, logged) {
+            let counted = Counted {
+                delivery_count: counts.0,
+                acquired_count: counts.1,
+                standing,
+            };
+            state.ledger.returned(id, counted);
+            node.groups.returned(group, self.id, id, counted);
         }
     }
 }

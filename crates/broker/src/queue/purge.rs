@@ -8,7 +8,7 @@ use broker_core::{ConsumerTag, Timestamp};
 
 use super::{After, Queue};
 use crate::base::limits::DISPATCH_SLICE;
-use crate::base::offload;
+use crate::base::{clock, offload};
 use crate::engine::Node;
 use crate::format::message_ref::Content;
 
@@ -69,5 +69,24 @@ impl Queue {
             self.state.lock().memory.leaves(&resident);
         }
         self.state.lock().memory.tell(&Default::default());
+    }
+
+    /// Decides that the queue is deleted, if these conditions hold: then nobody comes in any more. Answers ready
+    /// messages and consumers.
+    pub(crate) fn end_if(&self, unused: bool, empty: bool) -> (u64, u64) {
+        let mut state = self.state.lock();
+        let counts = state.machine.counts();
+        if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
+            state.ending_since = Some(clock::now());
+            state.ends_empty = empty;
+        }
+        (counts.ready, counts.consumers)
+    }
+
+    /// The deletion was refused.
+    pub(crate) fn stay(&self) {
+        let mut state = self.state.lock();
+        state.ending_since = None;
+        state.ends_empty = false;
     }
 }

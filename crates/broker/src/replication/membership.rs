@@ -4,6 +4,8 @@ pub(crate) mod address_book;
 pub(crate) mod group_size;
 pub(crate) mod identity;
 mod json_file;
+mod maintenance;
 pub(crate) mod nodes;
 pub(crate) mod rebalance;
 pub(crate) mod replicas;
+mod transfer;

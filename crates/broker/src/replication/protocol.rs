@@ -49,7 +49,7 @@ pub(super) enum WireCause {
 
 /// A delivery as it leaves its queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct WireMessage {
+pub(crate) struct WireMessage {
     pub(super) exchange: String,
     pub(super) routing_key: WireKey,
     pub(super) properties: Bytes,
@@ -58,7 +58,7 @@ pub(super) struct WireMessage {
 
 /// Why a queue does not take a consumer or give a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum WireFault {
+pub(crate) enum WireFault {
     ExclusiveUse,
     SingleActiveConsumerGet,
     TooManyConsumers,
@@ -69,7 +69,7 @@ pub(super) enum WireFault {
 
 /// What a call answers.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     Attached,
     Counts {
         ready: u64,
@@ -114,7 +114,7 @@ pub(super) enum Answer {
 
 /// A consumer with its channel, and the deliveries that it has in hand already.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Attach {
+pub(crate) struct Attach {
     pub(super) holder: u64,
     pub(super) channel: u16,
     pub(super) consumer: WireConsumer,
@@ -123,7 +123,7 @@ pub(super) struct Attach {
 
 /// What is asked of the node that decides in a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// Adds a consumer, which goes by its number.
     Attach(Attach),
     Counts,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::protocol::{WireCause, WireConsumer, WireFault, WireMessage, WireSettlement};
 use super::protocol_key::WireKey;
-use crate::client::outbox::MessageView;
+use crate::format::message_view::MessageView;
 
 impl From<&Consumer> for WireConsumer {
     fn from(consumer: &Consumer) -> Self {

@@ -5,7 +5,7 @@ use amqp::SHORT_STRING_BYTES_MAX;
 
 use super::NODES_MAX;
 use super::protocol::{Answer, Call, Wire, WireMessage};
-use crate::engine::apply::ENTRY_ID_MAX;
+use crate::format::ids::ENTRY_ID_MAX;
 
 /// The most messages or bytes that a peer may report for one queue.
 const QUEUE_COUNT_MAX: u64 = 1 << 52;

@@ -3,7 +3,9 @@
 
 mod capacity;
 pub(crate) mod consumer;
+mod direct_reply;
 pub(crate) mod publish;
-mod queue_ops;
+pub(crate) mod queue_ops;
 pub(crate) mod registry;
 pub(crate) mod server;
+pub(crate) mod settle;

@@ -4,27 +4,20 @@
 //! Knows nodes, calls and answers; not consumers, which stay where they are attached (`attachment`).
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, QueueFault};
-use bytes::Bytes;
+use broker_core::queue::QueueFault;
 use cluster::{CallNumbers, NodeId, Skill};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::protocol::{self, Answer, Call, Wire, WireFault, WireMessage};
+use super::protocol::{self, Answer, Call, Wire, WireFault};
 use crate::base::limits::REMOTE_CALL_MS_MAX;
-use crate::base::offload;
-use crate::client::channel_state::Holder;
-use crate::client::outbox::MessageView;
 use crate::engine::Node;
-use crate::format::batch::NewMessage;
-use crate::format::routing_key::RoutingKey;
-use crate::log::{Commitment, ENDS_LOOK, LOCAL_LANE};
+use crate::log::LOCAL_LANE;
 use crate::queue::{Lane, Queue};
 
 /// How soon a leader is looked for again: at first it has most likely not heard yet of a queue that is new.
@@ -62,21 +55,13 @@ impl Calls {
     }
 }
 
-/// A message that another node's queue gave to `basic.get`.
-pub(crate) struct RemoteGot {
-    pub(crate) entry: EntryId,
-    pub(crate) redelivered: bool,
-    pub(crate) ready_left: u64,
-    pub(crate) message: crate::format::message_ref::LoadedBlob,
-}
-
 /// Why a call came to nothing.
 pub(crate) enum CallError {
     Fault(QueueFault),
     Refused(Refusal),
 }
 
-fn leaderless(queue: &Queue) -> Refusal {
+pub(super) fn leaderless(queue: &Queue) -> Refusal {
     let Queue { name, vhost, .. } = queue;
     let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");
     Refusal::NoMajority { what: what.into() }
@@ -125,7 +110,7 @@ impl Node {
         self.ask_within(to, queue, call, patience).await
     }
 
-    pub(super) async fn ask_within(
+    pub(crate) async fn ask_within(
         &self,
         to: NodeId,
         queue: QueueId,
@@ -156,39 +141,6 @@ impl Node {
         };
         calls.waiting.lock().remove(&number);
         answer
-    }
-
-    /// Hands a direct reply to the node of its requester. Nobody is told about one that is lost.
-    pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
-        let links = self.replication.as_ref().map(|own| &own.links);
-        let takes_name = links.is_some_and(|links| links.has(to, Skill::Routing));
-        let owner = Bytes::copy_from_slice(reply.body);
-        let message = WireMessage::of(&MessageView {
-            exchange: reply.exchange,
-            // An earlier release finds the requester by the key.
-            routing_key: match takes_name {
-                true => reply.routing_key,
-                false => RoutingKey::new(name.as_bytes()),
-            },
-            properties: reply.properties,
-            body: &owner,
-            owner: &owner,
-        });
-        let reply = match takes_name {
-            true => Wire::ReplyTo {
-                name: name.to_owned(),
-                message,
-            },
-            false => Wire::Reply { message },
-        };
-        self.say(to, &reply);
-    }
-
-    pub(super) fn heard_reply(&self, message: &WireMessage) {
-        let reply = message.published();
-        if let Ok(name) = str::from_utf8(&reply.routing_key.bytes()) {
-            self.replies.deliver_here(self, name, &reply);
-        }
     }
 
     /// Asks whoever decides in the queue, and looks for it as long as nobody does. Answers who it was in the
@@ -233,65 +185,5 @@ impl Node {
             sleep(pause).await;
             pause = (pause * 2).min(SEARCH_AFTER_MAX);
         }
-    }
-
-    /// Purges a queue, wherever it is led.
-    pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
-        loop {
-            match self.ask_place(queue, Call::Purge).await {
-                Ok(Some((_, Answer::Purged { messages }))) => return Ok(messages),
-                Ok(Some(_)) | Err(CallError::Fault(_)) => return Ok(0),
-                Err(CallError::Refused(refusal)) => return Err(refusal),
-                Ok(None) => {}
-            }
-            let messages = offload::in_place(queue.counts().messages(), || queue.purge(self));
-            // Else it may have stopped halfway, and the next leader does the rest.
-            if !self.is_away(queue) {
-                return self.commit_ends(queue).await.map(|()| messages);
-            }
-        }
-    }
-
-    /// Returns when a majority knows of all that has left the queue so far.
-    async fn commit_ends(&self, queue: &Queue) -> Result<(), Refusal> {
-        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
-        if let Lane::Group(group) = queue.lane
-            && let Some(lot) = self.groups.open_ends(group)
-        {
-            while self.groups.commitment(group, lot) != Commitment::Committed {
-                if Instant::now() >= end {
-                    return Err(leaderless(queue));
-                }
-                sleep(ENDS_LOOK).await;
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes a message from a queue that is led elsewhere. The outer `None` says that it is led
-    /// here.
-    pub(crate) async fn get_away(
-        &self,
-        queue: &Queue,
-        holder: &Arc<Holder>,
-        no_ack: bool,
-    ) -> Result<Option<Option<RemoteGot>>, CallError> {
-        let holder = holder.id.0;
-        let answer = self.ask_place(queue, Call::Get { holder, no_ack }).await?;
-        Ok(match answer.map(|(_, answer)| answer) {
-            None => None,
-            Some(Answer::Got {
-                entry,
-                redelivered,
-                ready_left,
-                message,
-            }) => Some(Some(RemoteGot {
-                entry: EntryId(entry),
-                redelivered,
-                ready_left,
-                message: message.loaded(),
-            })),
-            Some(_) => Some(None),
-        })
     }
 }

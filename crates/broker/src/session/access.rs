@@ -9,11 +9,11 @@ use broker_core::refusal::{Permission, Tenant, TenantThing};
 use broker_core::router::carbon_copy_keys;
 use broker_core::{Refusal, UserName, VhostName};
 
-use super::limits::{self, Pace};
-use super::{SessionOptions, SessionShared};
 use crate::base::limits::ROUTES_CACHED_MAX;
+use crate::base::names::is_same_name;
+use crate::client::connection_state::{SessionOptions, SessionShared};
+use crate::client::rate_limit::{self, Pace};
 use crate::engine::Node;
-use crate::engine::route_cache::is_same_name;
 
 pub(crate) struct Access {
     user: UserName,
@@ -118,7 +118,7 @@ impl Access {
     #[inline]
     pub(crate) fn charge(&self, session: &SessionShared, body_bytes: usize) {
         if !self.paces.is_empty() {
-            limits::charge(&self.paces, session, body_bytes);
+            rate_limit::charge(&self.paces, session, body_bytes);
         }
     }
 

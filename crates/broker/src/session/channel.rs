@@ -5,9 +5,13 @@
 //! before is in its queues, so that a client reads its own writes.
 
 mod consume;
+mod get;
+mod prepare;
 mod publish;
 mod publish_batch;
+mod publish_blocked;
 mod publish_cache;
+mod publish_counts;
 mod reserve;
 mod settle;
 mod topology;
@@ -25,18 +29,19 @@ use broker_core::queue::{ConsumerId, EntryId, ReturnCause, Settlement};
 use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
 use tokio::time::timeout;
 
+use self::publish_counts::Sending;
 use super::access::Access;
 use crate::base::clock;
 use crate::client::channel_state::Holder;
 use crate::engine::Node;
-use crate::engine::route::InlineTurn;
 use crate::engine::route_cache::RouteCache;
+use crate::engine::transient::InlineTurn;
 use crate::log::LOCAL_LANE;
 use crate::queue::Queue;
 use crate::replication::failover::settle_replay::LastSettles;
-use crate::stats::channel::Sending;
 
-pub use self::consume::{Consume, GotMessage};
+pub use self::consume::Consume;
+pub use self::get::GotMessage;
 pub use self::publish::Publish;
 pub use self::reserve::PlannedMove;
 pub use self::topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};

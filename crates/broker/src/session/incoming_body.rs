@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use broker_core::Refusal;
 
-use super::SessionShared;
 use crate::base::limits::{INCOMING_DISK_BYTES_MAX, INCOMING_EXEMPT_BYTES};
+use crate::client::connection_state::SessionShared;
 use crate::engine::Node;
 
 /// A complete body exists so many times while it is routed: as received, in its batch, and in the

@@ -3,7 +3,6 @@
 //!
 //! A channel gathers over a turn, and over publishes that go the same way, so that a message costs an addition.
 
-use std::mem;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
@@ -12,8 +11,6 @@ use rustc_hash::FxHashMap;
 
 use super::exchange::ExchangeTraffic;
 use super::traffic::{QueueTraffic, TrafficCounts};
-use crate::client::channel_state::Holder;
-use crate::engine::route::Route;
 
 /// Queues and exchanges that the figures of one channel, or of one exchange, are kept apart for. With one more they
 /// begin anew, as counters may: reply queues come and go for years. Sums are kept beside them.
@@ -75,42 +72,6 @@ impl AddAssign for SentCounts {
     }
 }
 
-/// Publishes of this turn that went the same way.
-#[derive(Default)]
-pub(crate) struct Sending {
-    route: Option<Arc<Route>>,
-    counts: SentCounts,
-}
-
-impl Sending {
-    pub(crate) fn published(&mut self, holder: &Holder, route: &Arc<Route>, counts: SentCounts) {
-        let goes_on = self
-            .route
-            .as_ref()
-            .is_some_and(|own| Arc::ptr_eq(own, route));
-        if !goes_on {
-            self.flush(holder);
-            self.route = Some(Arc::clone(route));
-        }
-        self.counts += counts;
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.counts.published == 0
-    }
-
-    pub(crate) fn flush(&mut self, holder: &Holder) {
-        let counts = mem::take(&mut self.counts);
-        // What goes past all queues has no exchange.
-        let exchange = self.route.as_ref().and_then(|route| route.exchange());
-        if let (Some(route), Some(exchange), 1..) = (&self.route, exchange, counts.published) {
-            exchange.add(counts, route.copies());
-            let queues = route.queues().map(|queue| queue.id);
-            holder.traffic.sent.lock().add(exchange, counts, queues);
-        }
-    }
-}
-
 /// What a channel sent to exchanges.
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
@@ -146,7 +107,7 @@ impl SentView {
 }
 
 impl Sent {
-    fn add(
+    pub(crate) fn add(
         &mut self,
         exchange: &Arc<ExchangeTraffic>,
         counts: SentCounts,

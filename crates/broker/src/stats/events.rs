@@ -9,8 +9,7 @@ use tokio::sync::broadcast;
 
 use super::incidents::Incident;
 use crate::base::clock;
-use crate::broker::Broker;
-use crate::session::SessionShared;
+use crate::client::connection_state::SessionShared;
 
 /// Events that wait for the slowest listener.
 const EVENTS_WAITING_MAX: usize = 4_096;
@@ -46,7 +45,7 @@ pub enum FilesEvent {
 }
 
 impl FilesEvent {
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ConfigurationReloaded => "configuration.reloaded",
             Self::ConfigurationRefused => "configuration.refused",
@@ -71,7 +70,12 @@ impl Default for Events {
 }
 
 impl Events {
-    fn tell(&self, name: &'static str, vhost: Option<&VhostName>, about: impl FnOnce() -> String) {
+    pub(crate) fn tell(
+        &self,
+        name: &'static str,
+        vhost: Option<&VhostName>,
+        about: impl FnOnce() -> String,
+    ) {
         if self.listeners.receiver_count() == 0 {
             return;
         }
@@ -236,6 +240,10 @@ impl Events {
             _ => {}
         }
     }
+
+    pub(crate) fn listen(&self) -> EventListener {
+        EventListener(self.listeners.subscribe())
+    }
 }
 
 fn shown(binding: &broker_core::metadata::Binding) -> String {
@@ -267,18 +275,5 @@ impl EventListener {
             Err(broadcast::error::RecvError::Lagged(lost)) => Some(Heard::Lost(lost)),
             Err(broadcast::error::RecvError::Closed) => None,
         }
-    }
-}
-
-impl Broker {
-    /// Tells listeners what became of the operator's files.
-    pub fn tell_files(&self, what: FilesEvent, about: &str) {
-        let events = &self.node().events;
-        events.tell(what.name(), None, || about.to_owned());
-    }
-
-    /// Listens to what happens from here on.
-    pub fn listen(&self) -> EventListener {
-        EventListener(self.node().events.listeners.subscribe())
     }
 }

@@ -68,7 +68,7 @@ impl ExchangeTraffic {
 
     /// Many channels publish to one exchange: each adds what it gathered over a turn. Every message has left in so
     /// many copies.
-    pub(super) fn add(&self, counts: SentCounts, copies: u64) {
+    pub(crate) fn add(&self, counts: SentCounts, copies: u64) {
         let add = |counter: &AtomicU64, count| counter.fetch_add(count, Ordering::Relaxed);
         add(&self.published_in, counts.published);
         add(&self.published_out, counts.published * copies);

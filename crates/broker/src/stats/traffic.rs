@@ -19,7 +19,7 @@ use super::deaths::{DeathCounts, DeathStrategy, Deaths};
 use super::exchange::ExchangeTable;
 use super::sizes::{SizeCounts, Sizes};
 use crate::client::channel_state::Holder;
-use crate::session::SessionShared;
+use crate::client::connection_state::SessionShared;
 
 /// A counter with one writer at a time: its owner's task, or whoever holds its owner's lock.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 
 use crate::engine::Node;
-use crate::lifecycle::flush::stream_of;
+use crate::format::ids::stream_of;
 use crate::queue::Lane;
 
 /// Groups in which a queue was told to wait, and that nobody else will wake.

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::client::channel_state::Holder;
 use crate::engine::Node;
-use crate::lifecycle::flush::stream_of;
+use crate::format::ids::stream_of;
 use crate::queue::{After, Lane, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};

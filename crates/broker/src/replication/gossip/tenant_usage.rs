@@ -5,16 +5,20 @@
 //! to two nodes at the same moment may get one too many, as with RabbitMQ.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use broker_core::metadata::TenantCounts;
 use broker_core::refusal::Tenant;
 use broker_core::{UserName, VhostName};
-use cluster::NodeId;
+use cluster::{NodeId, Skill};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
+use crate::client::connection_state::SessionShared;
 use crate::engine::Node;
-use crate::session::SessionShared;
+use crate::replication::Replication;
+use crate::replication::protocol::Wire;
 
 /// What a tenant has open on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +134,32 @@ impl Node {
             open.add(has);
         }
     }
+
+    /// Tells the others what tenants with limits have open here, when that is due.
+    pub(in crate::replication) fn tell_tenants(&self, replication: &Replication) {
+        let now = Instant::now();
+        {
+            let mut told = replication.tenants_told.lock();
+            if told.is_some_and(|last| now < last + TENANTS_EVERY) {
+                return;
+            }
+            *told = Some(now);
+        }
+        let Some(open) = self.tenants_news() else {
+            return;
+        };
+        let message = Wire::Open(open);
+        for node in self.other_nodes() {
+            // One that is away is told when it is back.
+            if replication.links.has(node, Skill::Joining) {
+                self.say(node, &message);
+            }
+        }
+    }
 }
+
+/// How often other nodes hear, at most, what tenants with limits have open here.
+const TENANTS_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

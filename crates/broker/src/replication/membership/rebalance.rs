@@ -7,13 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::{NodeId, ReplicaGroup, Skill};
+use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::engine::Node;
 use crate::replication::Replication;
-use crate::replication::protocol::Wire;
 
 /// How often a node looks whether it leads too much, and how long nothing may have changed.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -129,27 +127,6 @@ impl Replication {
                 }
             })
             .collect()
-    }
-}
-
-impl Replication {
-    pub(in crate::replication) fn heard_maintenance(&self, from: NodeId, is_drained: bool) {
-        let mut drained = self.drained.lock();
-        match is_drained {
-            true => drained.insert(from),
-            false => drained.remove(&from),
-        };
-    }
-}
-
-impl Node {
-    /// Tells another node whether this one wants to lead anything.
-    pub(crate) fn tell_maintenance(&self, to: NodeId) {
-        let links = self.replication.as_ref().map(|own| &own.links);
-        if links.is_some_and(|links| links.has(to, Skill::Leaves)) {
-            let is_drained = self.maintenance.is_drained();
-            self.say(to, &Wire::Maintenance { is_drained });
-        }
     }
 }
 

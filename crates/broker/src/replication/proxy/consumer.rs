@@ -1,38 +1,33 @@
-//! Consumers of this node at queues that another node decides in, and their settles.
+//! Consumers of this node at queues that another node decides in.
 //!
 //! A consumer is *attached* to whoever leads its queue. When the leader changes, or the link to it
 //! breaks, the consumer is attached again with what it has in hand, so that its acks stay valid.
 
+mod reattach;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use amqp::Table;
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnCause, Settlement};
-use cluster::{NodeId, Skill};
-use parking_lot::Mutex;
-use storage::StreamId;
+use broker_core::queue::{Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnCause};
+use cluster::NodeId;
 use tokio::time::Instant;
 
 use crate::admin::consumer::ConsumerInfo;
 use crate::client::channel_state::Holder;
+use crate::client::connection_state::SessionShared;
 use crate::client::outbox::{OUTBOX_MARK, Outgoing};
-use crate::engine::Node;
-use crate::engine::firehose::{self, TraceCopy};
+use crate::client::trace::TraceCopy;
+use crate::engine::{Node, firehose};
 use crate::queue::{After, Lane, Queue};
 use crate::replication::Replication;
-use crate::replication::protocol::{Attach, Call, Wire, WireCause, WireMessage, WireSettlement};
+use crate::replication::protocol::{Attach, Call, Wire, WireCause, WireMessage};
 use crate::replication::rpc::{CallError, Place};
-use crate::session::SessionShared;
 use crate::stats::traffic::QueueTraffic;
 
 /// With so much in its outbox, all consumers of a connection are stopped before each has sent its own slice.
 const FLOODED_BYTES: usize = 8 * OUTBOX_MARK;
-
-/// How long a consumer waits for the one node that has its queue, before it is cancelled. A cut link is gone round
-/// within this time.
-const ADRIFT_MAX: Duration = Duration::from_secs(8);
 
 /// A consumer of this node at a queue that may be led elsewhere.
 pub(crate) struct Attachment {
@@ -93,32 +88,6 @@ impl Attachment {
         if self.moving {
             self.void_at = Some(node);
         }
-    }
-}
-
-/// Settles that nobody could take. Bounded by what the channels had in hand.
-#[derive(Default)]
-pub(in crate::replication) struct Unsent(Mutex<Vec<UnsentSettle>>);
-
-pub(in crate::replication) struct UnsentSettle {
-    pub(in crate::replication) queue: QueueId,
-    holder: HolderId,
-    entries: Vec<EntryId>,
-    pub(in crate::replication) how: Settlement,
-}
-
-impl Unsent {
-    pub(in crate::replication) fn forget(&self, which: impl Fn(&UnsentSettle) -> bool) {
-        self.0.lock().retain(|settle| !which(settle));
-    }
-
-    fn of(&self, queue: QueueId, holder: HolderId) -> Vec<EntryId> {
-        let unsent = self.0.lock();
-        let own = unsent
-            .iter()
-            .filter(|settle| settle.queue == queue && settle.holder == holder);
-        own.flat_map(|settle| settle.entries.iter().copied())
-            .collect()
     }
 }
 
@@ -332,54 +301,6 @@ impl Node {
         });
     }
 
-    /// Answers false when it is kept for later.
-    pub(crate) fn settle_away(
-        &self,
-        queue: &Queue,
-        holder: HolderId,
-        entries: &[EntryId],
-        how: Settlement,
-    ) -> bool {
-        let Some(replication) = &self.replication else {
-            return false;
-        };
-        let settle = UnsentSettle {
-            queue: queue.id,
-            holder,
-            entries: entries.to_vec(),
-            how,
-        };
-        let unsent = &replication.unsent.0;
-        let waits = unsent
-            .lock()
-            .iter()
-            .any(|waiting| waiting.queue == queue.id && waiting.holder == holder);
-        let is_sent = !waits && self.send_settle(queue, &settle);
-        if !is_sent {
-            unsent.lock().push(settle);
-        }
-        is_sent
-    }
-
-    /// Tells the node that leads the queue, if every consumer of the channel at the queue is there.
-    fn send_settle(&self, queue: &Queue, settle: &UnsentSettle) -> bool {
-        let (Some(replication), Place::At(node)) = (&self.replication, self.place(queue)) else {
-            return false;
-        };
-        if !replication.are_at(node, queue, settle.holder) {
-            return false;
-        }
-        self.say(
-            node,
-            &Wire::Settle {
-                queue: queue.id.0,
-                holder: settle.holder.0,
-                entries: settle.entries.iter().map(|entry| entry.0).collect(),
-                how: WireSettlement::of(settle.how),
-            },
-        )
-    }
-
     pub(crate) fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause) {
         let leaders = match self.place(queue) {
             Place::At(node) => vec![node],
@@ -420,7 +341,7 @@ impl Node {
     }
 
     /// A delivery for a consumer of this node.
-    pub(super) fn delivered(
+    pub(in crate::replication) fn delivered(
         &self,
         from: NodeId,
         (consumer, entry): (ConsumerId, EntryId),
@@ -505,7 +426,7 @@ impl Node {
     }
 
     /// The queue has ended a consumer of this node.
-    pub(super) fn cancelled(&self, consumer: ConsumerId) {
+    pub(in crate::replication) fn cancelled(&self, consumer: ConsumerId) {
         let Some(replication) = &self.replication else {
             return;
         };
@@ -527,262 +448,5 @@ impl Node {
                 self.cancelled(consumer);
             }
         }
-    }
-
-    /// Attachments at this node are void: the link broke, or its leader changed.
-    pub(crate) fn unsettle(&self, node: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        replication.calls.give_up(node);
-        for mut own in replication.attachments.iter_mut() {
-            own.unsettle(node);
-        }
-    }
-
-    /// This node leads the group no more, if only for a moment: it has let go of all consumers.
-    pub(crate) fn renew_group(&self, stream: StreamId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        for node in self.other_nodes() {
-            let message = match replication.links.has(node, Skill::Joining) {
-                true => Wire::RenewGroup { stream: stream.0 },
-                // One of the release before knows only all of them together.
-                false => Wire::Renew,
-            };
-            self.say(node, &message);
-        }
-    }
-
-    /// Consumers that were attached to the node's queues of the group are nowhere.
-    pub(crate) fn unsettle_group(&self, stream: StreamId, node: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        for mut own in replication.attachments.iter_mut() {
-            let of_group = matches!(own.queue.lane,
-                Lane::Group(group) if crate::lifecycle::flush::stream_of(group) == stream);
-            if of_group {
-                own.unsettle(node);
-            }
-        }
-    }
-
-    /// Attaches again what is not where its queue is led, and sends what could not be sent.
-    pub(crate) fn tend_attachments(self: &Arc<Self>) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let astray: Vec<ConsumerId> = replication
-            .attachments
-            .iter()
-            .filter(|own| !own.moving)
-            .filter(|own| match self.place(&own.queue) {
-                Place::Here => own.at != Some(replication.me()),
-                Place::At(node) => own.at != Some(node),
-                Place::Nowhere => false,
-            })
-            .map(|own| *own.key())
-            .collect();
-        for consumer in astray {
-            if let Some(mut own) = replication.attachments.get_mut(&consumer) {
-                own.moving = true;
-            }
-            let node = self.clone();
-            tokio::spawn(async move { node.move_attachment(consumer).await });
-        }
-        self.cancel_adrift();
-        self.send_unsent();
-    }
-
-    /// Ends consumers of queues that went with their only node.
-    // rabbitmq: consumers of a classic queue hear basic.cancel when its node goes down
-    fn cancel_adrift(&self) {
-        let is_lost = |own: &Attachment| {
-            let lives_elsewhere = matches!(own.queue.lane, Lane::Away(_));
-            let waited = own
-                .adrift_since
-                .is_some_and(|since| since.elapsed() > ADRIFT_MAX);
-            waited && lives_elsewhere && self.is_gone(NodeId(own.queue.home.0))
-        };
-        let attachments = self
-            .replication
-            .iter()
-            .flat_map(|own| own.attachments.iter());
-        let lost = attachments.filter(|own| is_lost(own)).map(|own| *own.key());
-        for consumer in Vec::from_iter(lost) {
-            self.cancelled(consumer);
-        }
-    }
-
-    async fn move_attachment(&self, id: ConsumerId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let Some((holder, queue, mut consumer)) = replication.attachments.get(&id).map(|own| {
-            let mut consumer = own.consumer.clone();
-            consumer.paused = own.paused;
-            (own.holder.clone(), own.queue.clone(), consumer)
-        }) else {
-            return;
-        };
-        let mut held: Vec<EntryId> = {
-            let deliveries = holder.deliveries.lock();
-            deliveries
-                .in_hand()
-                .filter(|own| own.queue == queue.id && own.consumer == Some(id))
-                .map(|own| own.entry)
-                .collect()
-        };
-        held.extend(replication.unsent.of(queue.id, holder.id));
-        // Silent until the answer is here, for what comes before it does not count.
-        let silent = Consumer {
-            paused: consumer.paused | Pause::WINDOW,
-            ..consumer.clone()
-        };
-        let attached = self
-            .attach_away(&queue, &holder, &silent, held.clone())
-            .await;
-        let at = match attached {
-            Ok(Some(at)) => Some(at),
-            Ok(None) => {
-                // An exclusive consumer is alone by right already.
-                consumer.exclusive = false;
-                let mut after = After::default();
-                let paused = consumer.paused;
-                let taken = queue.take_back(self, &holder, consumer, &held, &mut after);
-                self.carry_out(&queue, after);
-                if taken.is_err() {
-                    self.cancelled(id);
-                }
-                self.correct_pause_here(&queue, id, paused);
-                Some(replication.me())
-            }
-            Err(CallError::Fault(_)) => {
-                self.cancelled(id);
-                None
-            }
-            Err(CallError::Refused(_)) => None,
-        };
-        let is_wanted = match replication.attachments.get_mut(&id) {
-            Some(mut own) => {
-                own.arrive(at);
-                if let Some(at) = own.at.filter(|at| *at != replication.me()) {
-                    self.correct_pause(at, &own, silent.paused);
-                }
-                true
-            }
-            None => false,
-        };
-        if !is_wanted {
-            self.detach_late(&queue, &holder, id, at);
-        }
-        tracing::info!(queue = %queue.name, consumer = id.0, at = at.map(|node| node.0), held = held.len(),
-            "reattached a consumer to its queue's leader");
-        self.answer_roll_calls();
-    }
-
-    /// Tells the leader which reasons for a consumer's silence are others than when it was attached.
-    fn correct_pause(&self, at: NodeId, own: &Attachment, told: Pause) {
-        let whose = (own.queue.id, own.consumer.id);
-        let (lifted, further) = (told.without(own.paused), own.paused.without(told));
-        if !further.is_none() {
-            self.say_pause(at, whose, further);
-        }
-        if !lifted.is_none() {
-            self.say_resume(at, whose, lifted);
-        }
-    }
-
-    /// The same where this node leads: its outbox may have drained while the consumer was in no queue.
-    fn correct_pause_here(&self, queue: &Arc<Queue>, consumer: ConsumerId, told: Pause) {
-        let mut paused = told;
-        self.change_attachment(consumer, |own, _| paused = own.paused);
-        let (lifted, further) = (told.without(paused), paused.without(told));
-        // A full outbox pauses it again by itself.
-        queue.pause(consumer, further.without(Pause::WINDOW));
-        if !lifted.is_none() {
-            queue.resume(self, consumer, lifted);
-        }
-    }
-
-    /// The client has cancelled the consumer, or is gone, while it was being attached.
-    fn detach_late(
-        &self,
-        queue: &Arc<Queue>,
-        holder: &Holder,
-        consumer: ConsumerId,
-        at: Option<NodeId>,
-    ) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        match at {
-            Some(at) if at != replication.me() => self.say_cancel(at, queue, consumer),
-            Some(_) => {
-                let mut after = After::default();
-                queue.remove_consumer(self, consumer, &mut after);
-                self.carry_out(queue, after);
-            }
-            None => {}
-        }
-        self.end_if_closed(queue, holder);
-    }
-
-    fn send_unsent(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let unsent = std::mem::take(&mut *replication.unsent.0.lock());
-        let mut left = Vec::new();
-        for settle in unsent {
-            let Some(queue) = self.queue(settle.queue) else {
-                continue;
-            };
-            let sent = match self.place(&queue) {
-                Place::Here => {
-                    let is_here = replication.are_at(replication.me(), &queue, settle.holder);
-                    if is_here {
-                        let mut after = After::default();
-                        queue.settle_here(
-                            self,
-                            settle.holder,
-                            &settle.entries,
-                            settle.how,
-                            &mut after,
-                        );
-                        self.carry_out(&queue, after);
-                    }
-                    is_here
-                }
-                _ => self.send_settle(&queue, &settle),
-            };
-            if !sent {
-                left.push(settle);
-            }
-        }
-        if !left.is_empty() {
-            let mut unsent = replication.unsent.0.lock();
-            left.append(&mut unsent);
-            *unsent = left;
-        }
-    }
-}
-
-impl Replication {
-    /// Whether every consumer of the channel at the queue is attached to this node.
-    fn are_at(&self, node: NodeId, queue: &Queue, holder: HolderId) -> bool {
-        let consumers = self.attachments.at_queue(queue.id, holder..=holder);
-        let mut own = consumers
-            .iter()
-            .filter_map(|consumer| self.attachments.get(consumer));
-        own.all(|own| own.is_at(node))
-    }
-
-    /// Whether settles in queues like these wait to be said.
-    pub(in crate::replication) fn has_unsent(&self, which: impl Fn(QueueId) -> bool) -> bool {
-        let unsent = self.unsent.0.lock();
-        unsent.iter().any(|settle| which(settle.queue))
     }
 }

@@ -13,10 +13,11 @@ use cluster::{
 };
 use parking_lot::{Mutex, RwLock};
 
-use crate::engine::Node;
-use crate::engine::route::{InlineTurn, Route};
-use crate::format::batch::{Blob, Command, Commands, NewMessage};
-use crate::log::completion::{self, Origin};
+use crate::engine::route::Route;
+use crate::engine::transient::InlineTurn;
+use crate::engine::{Node, complete};
+use crate::format::batch::{Blob, Command, Commands, NewMessage, message_bytes};
+use crate::log::completion::Origin;
 use crate::queue::Queue;
 use crate::replication::protocol::Wire;
 
@@ -58,17 +59,6 @@ impl AwayLane {
             observer.applied(0);
         }
     }
-}
-
-/// Bytes of the messages in a batch, as `Pressure` counts them.
-pub(crate) fn message_bytes(payload: &[u8]) -> usize {
-    let commands = Commands::of(payload).into_iter().flatten();
-    commands
-        .map(|command| match command {
-            Ok(Command::Publish { blob_len, .. }) => blob_len as usize,
-            _ => 0,
-        })
-        .sum()
 }
 
 impl ReplicaGroup<Origin> for Arc<AwayLane> {
@@ -196,7 +186,7 @@ impl AwayReceipt {
 
 impl Node {
     /// Another node publishes to queues that live here.
-    pub(super) fn publish_for(&self, from: NodeId, number: u64, batch: &[u8]) {
+    pub(in crate::replication) fn publish_for(&self, from: NodeId, number: u64, batch: &[u8]) {
         // One is open until all are on their way.
         let receipt = Arc::new(AwayReceipt {
             from,
@@ -260,7 +250,7 @@ impl Node {
     }
 
     /// Another node says what became of a batch.
-    pub(super) fn away_published(&self, number: u64, refused: &[u32]) {
+    pub(in crate::replication) fn away_published(&self, number: u64, refused: &[u32]) {
         let Some(replication) = &self.replication else {
             return;
         };
@@ -268,7 +258,7 @@ impl Node {
         let Some(sent) = sent else { return };
         self.pressure.remove(message_bytes(&sent.payload));
         self.landed_away(&sent.payload);
-        completion::tell(self, &sent.origins, |place| {
+        complete::tell(self, &sent.origins, |place| {
             match refused.contains(&(place as u32)) {
                 true => Verdict::Rejected,
                 false => Verdict::Stored,
@@ -278,7 +268,7 @@ impl Node {
     }
 
     /// Nobody will say what became of the batches at this node: their publishers are told no.
-    pub(super) fn give_up_published(&self, node: NodeId) {
+    pub(in crate::replication) fn give_up_published(&self, node: NodeId) {
         let Some(replication) = &self.replication else {
             return;
         };
@@ -297,19 +287,9 @@ impl Node {
         for sent in lost {
             self.pressure.remove(message_bytes(&sent.payload));
             self.landed_away(&sent.payload);
-            completion::tell(self, &sent.origins, |_| Verdict::Rejected);
+            complete::tell(self, &sent.origins, |_| Verdict::Rejected);
             sent.lane.ended();
         }
-    }
-
-    /// The other nodes of the cluster.
-    pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
-        let Some(replication) = &self.replication else {
-            return Vec::new();
-        };
-        let mut others = replication.nodes.numbers();
-        others.retain(|node| *node != replication.me());
-        others
     }
 }
 

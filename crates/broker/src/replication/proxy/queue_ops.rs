@@ -4,17 +4,22 @@
 //! Knows where a queue is led; not what follows there.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueDeletion, QueueId};
 use broker_core::queue::{EntryId, HolderId};
+use tokio::time::{Instant, sleep};
 
+use crate::base::limits::REMOTE_CALL_MS_MAX;
+use crate::base::offload;
 use crate::client::channel_state::Holder;
 use crate::client::signals::Signal;
 use crate::engine::Node;
-use crate::queue::Queue;
+use crate::log::{Commitment, ENDS_LOOK};
+use crate::queue::{Lane, Queue};
 use crate::replication::protocol::{Answer, Call, Wire};
-use crate::replication::rpc::{CallError, Place};
+use crate::replication::rpc::{CallError, Place, leaderless};
 
 /// Ready messages and consumers.
 type Counts = (u64, u64);
@@ -128,7 +133,7 @@ impl Node {
     }
 
     /// A channel of this node kept a delivery of another node's queue for too long.
-    pub(super) fn close_late(&self, holder: HolderId, timeout_ms: u64) {
+    pub(in crate::replication) fn close_late(&self, holder: HolderId, timeout_ms: u64) {
         if let Some(holder) = self.find_holder(holder) {
             let number = holder.number;
             let refusal = Refusal::DeliveryTimedOut {
@@ -143,7 +148,12 @@ impl Node {
     }
 
     /// The same where the channel stays.
-    pub(super) fn withdrawn(&self, queue: QueueId, holder: HolderId, entries: &[EntryId]) {
+    pub(in crate::replication) fn withdrawn(
+        &self,
+        queue: QueueId,
+        holder: HolderId,
+        entries: &[EntryId],
+    ) {
         if let Some(holder) = self.find_holder(holder) {
             holder.withdraw(queue, entries);
             self.room_in_hand(&holder);
@@ -160,4 +170,72 @@ impl Node {
                 .cloned()
         })
     }
+
+    /// Purges a queue, wherever it is led.
+    pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
+        loop {
+            match self.ask_place(queue, Call::Purge).await {
+                Ok(Some((_, Answer::Purged { messages }))) => return Ok(messages),
+                Ok(Some(_)) | Err(CallError::Fault(_)) => return Ok(0),
+                Err(CallError::Refused(refusal)) => return Err(refusal),
+                Ok(None) => {}
+            }
+            let messages = offload::in_place(queue.counts().messages(), || queue.purge(self));
+            // Else it may have stopped halfway, and the next leader does the rest.
+            if !self.is_away(queue) {
+                return self.commit_ends(queue).await.map(|()| messages);
+            }
+        }
+    }
+
+    /// Returns when a majority knows of all that has left the queue so far.
+    async fn commit_ends(&self, queue: &Queue) -> Result<(), Refusal> {
+        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
+        if let Lane::Group(group) = queue.lane
+            && let Some(lot) = self.groups.open_ends(group)
+        {
+            while self.groups.commitment(group, lot) != Commitment::Committed {
+                if Instant::now() >= end {
+                    return Err(leaderless(queue));
+                }
+                sleep(ENDS_LOOK).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a message from a queue that is led elsewhere. The outer `None` says that it is led
+    /// here.
+    pub(crate) async fn get_away(
+        &self,
+        queue: &Queue,
+        holder: &Arc<Holder>,
+        no_ack: bool,
+    ) -> Result<Option<Option<RemoteGot>>, CallError> {
+        let holder = holder.id.0;
+        let answer = self.ask_place(queue, Call::Get { holder, no_ack }).await?;
+        Ok(match answer.map(|(_, answer)| answer) {
+            None => None,
+            Some(Answer::Got {
+                entry,
+                redelivered,
+                ready_left,
+                message,
+            }) => Some(Some(RemoteGot {
+                entry: EntryId(entry),
+                redelivered,
+                ready_left,
+                message: message.loaded(),
+            })),
+            Some(_) => Some(None),
+        })
+    }
+}
+
+/// A message that another node's queue gave to `basic.get`.
+pub(crate) struct RemoteGot {
+    pub(crate) entry: EntryId,
+    pub(crate) redelivered: bool,
+    pub(crate) ready_left: u64,
+    pub(crate) message: crate::format::message_ref::LoadedBlob,
 }

@@ -3,11 +3,9 @@
 //! A channel of another node is a guest here: a holder whose outbox leads to its node. Deliveries
 //! carry the entry's number in place of a delivery tag, which the channel's own node gives.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use amqp::{Table, Value};
 use broker_core::flow::ClientFlow;
@@ -16,30 +14,25 @@ use broker_core::queue::{
     Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnCause, TimedOut, TimeoutAction,
 };
 use broker_core::{ConsumerTag, UserName, VhostName};
-use bytes::Bytes;
-use cluster::{Acquaintance, NodeId, Service, Skill};
+use cluster::{NodeId, Skill};
 use dashmap::DashMap;
 use rand::seq::SliceRandom;
-use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::client::channel_state::Holder;
+use crate::client::connection_state::{GUEST_MECHANISM, SessionOptions, SessionShared};
 use crate::client::outbox::{OUTBOX_MARK, Outbox, Outgoing};
 use crate::engine::Node;
 use crate::format::batch::Blob;
-use crate::queue::{After, Fetched, Queue};
-use crate::replication::Replication;
-use crate::replication::protocol::{self, Answer, Attach, Call, Wire, WireFault, WireMessage};
+use crate::queue::get::Fetched;
+use crate::queue::{After, Queue};
+use crate::replication::protocol::{Answer, Attach, Call, Wire, WireFault, WireMessage};
 use crate::replication::rpc::Place;
-use crate::session::{GUEST_MECHANISM, SessionOptions, SessionShared};
-
-/// How often other nodes hear, at most, what tenants with limits have open here.
-const TENANTS_EVERY: Duration = Duration::from_millis(250);
 
 /// Guests by the number of their channel.
 #[derive(Default)]
 pub(in crate::replication) struct Guests {
-    holders: DashMap<HolderId, (NodeId, Arc<Holder>)>,
+    pub(in crate::replication) holders: DashMap<HolderId, (NodeId, Arc<Holder>)>,
 }
 
 /// The way from a queue to a channel of another node.
@@ -133,7 +126,7 @@ impl Guests {
     }
 
     /// Guests whose link had no room, and has now.
-    fn resume(&self, node: &Node) {
+    pub(in crate::replication) fn resume(&self, node: &Node) {
         let Some(replication) = &node.replication else {
             return;
         };
@@ -153,50 +146,6 @@ impl Guests {
 }
 
 impl Node {
-    /// Does what is due for guests and attachments. Called by the ticker.
-    pub(crate) fn tend_links(self: &Arc<Self>) {
-        if let Some(replication) = &self.replication {
-            replication.inward.resume(self);
-            self.tend_attachments();
-            self.answer_roll_calls();
-            self.tend_roll_calls();
-            self.tend_withheld();
-            self.tend_settled();
-            self.tend_sizes();
-            self.tend_figures();
-            self.tend_alarms();
-            self.tend_knowledge();
-            match self.maintenance.is_drained() {
-                // An election may have chosen it.
-                true => drop(replication.give_up_leading()),
-                false => replication.tend_balance(),
-            }
-            self.tell_tenants(replication);
-        }
-    }
-
-    /// Tells the others what tenants with limits have open here, when that is due.
-    fn tell_tenants(&self, replication: &Replication) {
-        let now = Instant::now();
-        {
-            let mut told = replication.tenants_told.lock();
-            if told.is_some_and(|last| now < last + TENANTS_EVERY) {
-                return;
-            }
-            *told = Some(now);
-        }
-        let Some(open) = self.tenants_news() else {
-            return;
-        };
-        let message = Wire::Open(open);
-        for node in self.other_nodes() {
-            // One that is away is told when it is back.
-            if replication.links.has(node, Skill::Joining) {
-                self.say(node, &message);
-            }
-        }
-    }
-
     /// If it was a guest that kept deliveries for too long, its own node takes them back or closes its channel. To be called
     /// before they are delivered again.
     pub(crate) fn tell_late(&self, queue: QueueId, late: &TimedOut) {
@@ -228,7 +177,12 @@ impl Node {
     }
 
     /// Its node lets a consumer go on: it does when the link has room.
-    fn resume_guest(&self, queue: &Arc<Queue>, consumer: ConsumerId, why: Pause) {
+    pub(in crate::replication) fn resume_guest(
+        &self,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+        why: Pause,
+    ) {
         let guest = queue.with_state(|state| {
             let guest = state
                 .clients
@@ -245,13 +199,13 @@ impl Node {
     }
 
     /// The queue, if this node decides in it.
-    fn led(&self, queue: u64) -> Option<Arc<Queue>> {
+    pub(in crate::replication) fn led(&self, queue: u64) -> Option<Arc<Queue>> {
         let queue = self.queue(QueueId(queue))?;
         let is_ending = self.replication.as_ref()?.is_ending.load(Ordering::Acquire);
         (self.place(&queue) == Place::Here && !is_ending).then_some(queue)
     }
 
-    fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
+    pub(in crate::replication) fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
         if let Call::Purge = call
             && let Some(queue) = self.led(queue)
         {
@@ -410,221 +364,12 @@ impl Node {
         }
     }
 
-    fn hear(&self, from: NodeId, message: Wire) {
-        match message {
-            Wire::Call {
-                number,
-                call: Call::Tell(question),
-                ..
-            } => self.enquired(from, number, question),
-            Wire::Call {
-                number,
-                call: Call::Backup { id, step },
-                ..
-            } => self.backup_step_for(from, number, id, step),
-            Wire::Call {
-                number,
-                queue,
-                call,
-            } => self.called(from, number, queue, call),
-            Wire::Answered { number, answer } => {
-                if let Some(replication) = &self.replication {
-                    replication.calls.answered(number, answer);
-                }
-            }
-            Wire::Cancel { queue, consumer } => {
-                if let Some(queue) = self.led(queue) {
-                    let mut after = After::default();
-                    queue.remove_consumer(self, ConsumerId(consumer), &mut after);
-                    self.carry_out(&queue, after);
-                }
-            }
-            Wire::Settle {
-                queue,
-                holder,
-                entries,
-                how,
-            } => {
-                if let Some(queue) = self.led(queue) {
-                    let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                    let mut after = After::default();
-                    let how = how.settlement();
-                    queue.settle_here(self, HolderId(holder), &entries, how, &mut after);
-                    self.carry_out(&queue, after);
-                }
-            }
-            Wire::Detach {
-                queue,
-                holder,
-                cause,
-            } => {
-                if let Some(queue) = self.led(queue) {
-                    self.end_guest(&queue, HolderId(holder), cause.cause());
-                }
-            }
-            Wire::Pause {
-                queue,
-                consumer,
-                why,
-            } => {
-                if let Some(queue) = self.led(queue) {
-                    queue.pause(ConsumerId(consumer), Pause::from_bits(why));
-                }
-            }
-            Wire::Resume {
-                queue,
-                consumer,
-                why,
-            } => {
-                if let Some(queue) = self.led(queue) {
-                    self.resume_guest(&queue, ConsumerId(consumer), Pause::from_bits(why));
-                }
-            }
-            Wire::Deliver {
-                consumer,
-                entry,
-                redelivered,
-                message,
-            } => self.delivered(
-                from,
-                (ConsumerId(consumer), EntryId(entry)),
-                redelivered,
-                &message,
-            ),
-            Wire::Cancelled { consumer } => self.cancelled(ConsumerId(consumer)),
-            Wire::TimedOut { holder, timeout_ms } => self.close_late(HolderId(holder), timeout_ms),
-            Wire::Withdrawn {
-                queue,
-                holder,
-                entries,
-            } => {
-                let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                self.withdrawn(QueueId(queue), HolderId(holder), &entries);
-            }
-            Wire::Extend {
-                queue,
-                holder,
-                entry,
-            } => {
-                if let Some(queue) = self.led(queue) {
-                    queue.extend(self, HolderId(holder), EntryId(entry));
-                }
-            }
-            Wire::Reason {
-                queue,
-                holder,
-                entry,
-                reason,
-            } => {
-                if let Some(queue) = self.led(queue) {
-                    queue.note_reason(HolderId(holder), EntryId(entry), &reason);
-                }
-            }
-            Wire::Stay { queue } => self.led(queue).iter().for_each(|queue| queue.stay()),
-            Wire::Blocked { queue, reports } => {
-                if let Some(queue) = self.led(queue) {
-                    queue.on_blocked_channels(self, from.0, reports);
-                }
-            }
-            Wire::Granted {
-                queue,
-                grants,
-                leader,
-            } => {
-                if let Some(queue) = self.queue(QueueId(queue)) {
-                    queue.on_grants(self, &grants, leader);
-                }
-            }
-            Wire::Renew => {
-                self.unsettle(from);
-                self.begin_anew(from);
-                // Its link has just come up: what it had answered before found no way.
-                self.give_up_published(from);
-            }
-            Wire::RenewGroup { stream } => self.unsettle_group(storage::StreamId(stream), from),
-            Wire::Publish { number, batch } => self.publish_for(from, number, &batch),
-            Wire::Published { number, refused } => self.away_published(number, &refused),
-            Wire::Open(open) => self.elsewhere.hear(from, open),
-            Wire::RollCall { group } => self.heard_roll_call(from, group),
-            Wire::Present { group } => self.heard_present(from, group),
-            Wire::SettledBefore {
-                queue,
-                entries,
-                how,
-            } => {
-                let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                self.settled_before(QueueId(queue), &entries, how.settlement());
-            }
-            Wire::InHand {
-                queue,
-                holder,
-                channel,
-                entries,
-            } => {
-                if self.led(queue).is_some() {
-                    let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                    let holder = (HolderId(holder), channel);
-                    self.guest_holds(from, QueueId(queue), holder, &entries);
-                }
-            }
-            Wire::Mark { group, mark } => self.mark_log(from, group, mark),
-            Wire::Marked { group, mark } => {
-                if let Some(replication) = &self.replication {
-                    replication.settled.logged(group, mark);
-                }
-            }
-            Wire::Size {
-                queue,
-                messages,
-                bytes,
-            } => self.heard_size(QueueId(queue), messages, bytes),
-            Wire::Figures(figures) => {
-                if let Some(replication) = &self.replication {
-                    replication.hearsay.hear(from, figures);
-                }
-            }
-            Wire::ExtendedFigures(figures) => {
-                if let Some(replication) = &self.replication {
-                    replication.hearsay.hear_extended(from, figures);
-                }
-            }
-            Wire::Applied { index } => self.wait_no_more([from], index),
-            Wire::Excused { index, nodes } => {
-                self.wait_no_more(nodes.into_iter().map(NodeId), index)
-            }
-            Wire::HowFar { asked_ms } => self.asked_how_far(from, asked_ms),
-            Wire::SoFar {
-                asked_ms,
-                last_index,
-            } => self.heard_how_far(from, asked_ms, last_index),
-            Wire::Reply { message } => self.heard_reply(&message),
-            Wire::ReplyTo { name, message } => {
-                self.replies.deliver_here(self, &name, &message.published())
-            }
-            Wire::Alarms { memory, disk } => self.heard_alarms(from, memory, disk),
-            Wire::Maintenance { is_drained } => {
-                if let Some(replication) = &self.replication {
-                    replication.heard_maintenance(from, is_drained);
-                }
-            }
-            Wire::Rebalance => {
-                if let Some(replication) = &self.replication {
-                    replication.balance_now();
-                }
-            }
-        }
-    }
-
-    /// One way of the link to the node is new: what was said before may not have arrived.
-    fn begin_anew(&self, node: NodeId) {
-        if let Some(replication) = &self.replication {
-            replication.told.forget(node);
-        }
-        self.answer_anew(node);
-        self.ways_changed();
-    }
-
-    fn end_guest(&self, queue: &Arc<Queue>, holder: HolderId, cause: ReturnCause) {
+    pub(in crate::replication) fn end_guest(
+        &self,
+        queue: &Arc<Queue>,
+        holder: HolderId,
+        cause: ReturnCause,
+    ) {
         let mut after = After::default();
         queue.detach(self, holder, cause, &mut after);
         self.carry_out(queue, after);
@@ -632,80 +377,6 @@ impl Node {
             // No other queue has it.
             let guests = &replication.inward.holders;
             guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
-        }
-    }
-}
-
-impl Service for Node {
-    fn message(&self, from: NodeId, message: Bytes) {
-        match protocol::read(&message) {
-            Some(message) => self.hear(from, message),
-            None => tracing::error!(
-                node = from.0,
-                "failed to decode a cluster message from another node"
-            ),
-        }
-    }
-
-    fn knows(&self, node: NodeId) -> Acquaintance {
-        let replication = self.replication.as_ref();
-        replication.map_or(Acquaintance::Stranger, |own| own.acquaintance(node))
-    }
-
-    fn join(&self, node: NodeId, address: &str) {
-        self.heard_join(node, address);
-    }
-
-    fn drained(&self) {
-        if let Some(replication) = &self.replication {
-            replication.inward.resume(self);
-        }
-    }
-
-    fn up(&self, node: NodeId) {
-        if let Some(replication) = &self.replication {
-            replication.introduce();
-            replication.hearsay.tell_again();
-            self.elsewhere.tell_again();
-        }
-        self.unsettle(node);
-        self.say(node, &Wire::Renew);
-        self.begin_anew(node);
-        self.tell_alarms(node);
-        self.tell_maintenance(node);
-    }
-
-    fn down(&self, node: NodeId) {
-        self.unsettle(node);
-        self.elsewhere.forget(node);
-        self.give_up_published(node);
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        replication.told.forget(node);
-        self.flow.alarms.set_elsewhere(node.0, false, false);
-        replication.hearsay.forget(node);
-        let gone: BTreeSet<HolderId> = replication
-            .inward
-            .holders
-            .iter()
-            .filter(|guest| guest.value().0 == node)
-            .map(|guest| *guest.key())
-            .collect();
-        if gone.is_empty() {
-            return;
-        }
-        for queue in self.all_queues() {
-            let own: BTreeSet<HolderId> = queue.with_state(|state| {
-                let holders = state.clients.holders.keys().copied();
-                holders.filter(|holder| gone.contains(holder)).collect()
-            });
-            for holder in own {
-                self.end_guest(&queue, holder, ReturnCause::NodeDown);
-            }
-        }
-        for holder in gone {
-            replication.inward.holders.remove(&holder);
         }
     }
 }

@@ -18,13 +18,12 @@ use storage::{Item, Location, StorageError, StreamId, Tier};
 
 use super::send::{Message, SnapshotError, newest_on_disk};
 use crate::base::clock;
-use crate::engine::apply::{ENTRY_ID_MAX, first_id_after};
 use crate::engine::{Node, delayed};
+use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch;
 use crate::format::delivery_state::Counted;
-use crate::format::journal_index::METADATA_STORE;
+use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
 use crate::format::message_ref::Content;
-use crate::lifecycle::flush::{Attributes, uncounted};
 use crate::queue::{Queue, QueueState};
 
 const NEWS_LOOK: Duration = Duration::from_millis(5);

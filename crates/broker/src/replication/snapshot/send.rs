@@ -4,12 +4,9 @@
 //! What becomes of them is in `install`.
 
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView};
-use broker_core::settings::QueueSettings;
 use bytes::Bytes;
 use cluster::{Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
@@ -17,12 +14,12 @@ use storage::{Run, StorageError, Tier};
 use thiserror::Error;
 
 use super::install::{install_group, install_metadata};
+use crate::engine::Node;
 use crate::engine::apply::QueueGroup;
-use crate::engine::{Node, delayed};
+use crate::engine::metadata_machine::MetadataMachine;
 use crate::format::delivery_state::{Counted, Standing};
+use crate::format::ids::group_of;
 use crate::format::message_ref::Content;
-use crate::lifecycle::flush::group_of;
-use crate::metadata::MetadataMachine;
 use crate::queue::Queue;
 
 /// Bytes of messages in one chunk.
@@ -240,23 +237,4 @@ fn counted_of(entry: &EntryView<'_, Content>) -> Vec<u8> {
     let mut bytes = Vec::new();
     counted.put(&mut bytes);
     bytes
-}
-
-impl Node {
-    /// None in particular, if it was deleted a moment ago.
-    pub(crate) fn settings_of(&self, queue: &Queue) -> Arc<QueueSettings> {
-        if let Some(exchange) = &queue.holds_for {
-            return Arc::new(delayed::settings(exchange));
-        }
-        let metadata = self.metadata.read();
-        let record = metadata.queue_by_id(queue.id);
-        record
-            .map(|record| record.settings.clone())
-            .unwrap_or_default()
-    }
-
-    /// Whether the queue's number was given out on this node's metadata.
-    pub(crate) fn knows_of(&self, queue: QueueId) -> bool {
-        queue.0 < self.queues_heard_of.load(Ordering::Acquire)
-    }
 }

@@ -1,4 +1,4 @@
-//! Taking messages: qos, consume, cancel, get.
+//! Taking messages: qos, consume, cancel.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,14 +11,9 @@ use broker_core::{ConsumerTag, QueueName, Refusal};
 
 use super::Channel;
 use crate::base::generated_name;
-use crate::client::outbox::MessageView;
 use crate::engine::direct_reply::ReplyName;
-use crate::engine::firehose::{self, TraceCopy};
-use crate::format::batch::Blob;
-use crate::format::message_ref::LoadedBlob;
-use crate::queue::{After, Fetched, Queue};
-use crate::replication::rpc::{CallError, RemoteGot};
-use crate::stats::traffic::QueueTraffic;
+use crate::queue::{After, Queue};
+use crate::replication::rpc::CallError;
 
 /// `basic.consume`.
 #[derive(Clone, Debug)]
@@ -33,31 +28,6 @@ pub struct Consume {
     pub exclusive: bool,
     /// Arguments.
     pub arguments: Table,
-}
-
-/// A message taken by `basic.get`.
-#[derive(Debug)]
-pub struct GotMessage {
-    /// Number of the delivery on its channel.
-    pub delivery_tag: u64,
-    /// Whether it was handed out before.
-    pub redelivered: bool,
-    /// Messages still ready.
-    pub message_count: u32,
-    loaded: LoadedBlob,
-    properties: Option<Vec<u8>>,
-}
-
-impl GotMessage {
-    /// The message; `None` if what is stored is damaged.
-    pub fn with_view<R>(&self, f: impl FnOnce(MessageView<'_>) -> R) -> Option<R> {
-        let blob: Blob<'_> = self.loaded.blob()?;
-        let mut view = blob.view(self.loaded.owner());
-        if let Some(properties) = &self.properties {
-            view.properties = properties;
-        }
-        Some(f(view))
-    }
 }
 
 impl Channel {
@@ -148,7 +118,7 @@ impl Channel {
     }
 
     /// Before the first delivery of a durable queue the log must know that there are deliveries.
-    async fn mark_first(&mut self, queue: &Queue) {
+    pub(super) async fn mark_first(&mut self, queue: &Queue) {
         if let Some(group) = queue.wants_first_mark(&self.node) {
             self.node
                 .groups
@@ -229,129 +199,9 @@ impl Channel {
             self.holder.consumer_cancelled(&tag);
         }
     }
-
-    /// `basic.get`.
-    ///
-    /// # Errors
-    /// Not permitted, missing, locked, or the queue does not serve single messages.
-    pub async fn get(
-        &mut self,
-        queue: QueueName,
-        no_ack: bool,
-    ) -> Result<Option<GotMessage>, Refusal> {
-        self.settle_down().await;
-        let queue = self.named(queue)?;
-        self.access.check(
-            &self.node,
-            &Operation::QueueRead {
-                queue: queue.as_str(),
-            },
-        )?;
-        if self.is_open_reply_name(&queue) {
-            let vhost = self.vhost();
-            return Err(Refusal::VolatileQueueGet { queue, vhost });
-        }
-        let queue = self.live(&*self.open_queue(&queue)?)?;
-        // Else those who poll would keep the log busy.
-        if !self.node.replicates(queue.lane) || queue.counts().ready > 0 {
-            self.mark_first(&queue).await;
-        }
-        // Given back at the end, when the message counts itself or there is none.
-        let _place = self.node.fetching(&self.holder, no_ack)?;
-        if self.node.is_away(&queue) || self.node.withholds(queue.lane) {
-            let got = self.node.get_away(&queue, &self.holder, no_ack).await;
-            if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
-                return Ok(got.map(|got| self.got_away(&queue, got, no_ack)));
-            }
-        }
-        queue.touch();
-        self.holder.session.flow.note_consumes();
-        let mut after = After::default();
-        let got = queue.get(&self.node, &self.holder, no_ack, &mut after);
-        self.node.carry_out(&queue, after);
-        let Some(Fetched { got, loaded }) = got.map_err(|fault| refusal(fault, &queue))? else {
-            let empty = QueueTraffic {
-                get_empty: 1,
-                ..QueueTraffic::default()
-            };
-            self.holder.deliveries.lock().taken.add(queue.id, empty);
-            return Ok(None);
-        };
-        let delivery = got.delivery;
-        let properties = loaded
-            .blob()
-            .and_then(|blob| crate::queue::deliver::shown_properties(queue.kind, &delivery, &blob));
-        let mut deliveries = self.holder.deliveries.lock();
-        deliveries.got(queue.id, no_ack, delivery.redelivered);
-        let delivery_tag = match no_ack {
-            true => deliveries.unacked.pass().0,
-            false => {
-                deliveries.touch(&self.node, queue.id);
-                deliveries.unacked.push(queue.id, delivery.entry, None).0
-            }
-        };
-        drop(deliveries);
-        if no_ack {
-            self.node.taken_for_good(&queue, &[delivery.entry], None);
-        }
-        let got = GotMessage {
-            delivery_tag,
-            redelivered: delivery.redelivered,
-            message_count: u32::try_from(got.ready_left).unwrap_or(u32::MAX),
-            loaded,
-            properties,
-        };
-        self.tell_taken(&queue, &got);
-        Ok(Some(got))
-    }
 }
 
-impl Channel {
-    /// A message that came from a queue of another node.
-    fn got_away(&mut self, queue: &Queue, got: RemoteGot, no_ack: bool) -> GotMessage {
-        let RemoteGot {
-            entry,
-            redelivered,
-            ready_left,
-            message,
-        } = got;
-        let mut deliveries = self.holder.deliveries.lock();
-        deliveries.got(queue.id, no_ack, redelivered);
-        deliveries.touch(&self.node, queue.id);
-        let delivery_tag = match no_ack {
-            true => deliveries.unacked.pass().0,
-            false => deliveries.unacked.push(queue.id, entry, None).0,
-        };
-        drop(deliveries);
-        if no_ack {
-            self.node.taken_for_good(queue, &[entry], None);
-        }
-        let got = GotMessage {
-            delivery_tag,
-            redelivered,
-            message_count: u32::try_from(ready_left).unwrap_or(u32::MAX),
-            loaded: message,
-            properties: None,
-        };
-        self.tell_taken(queue, &got);
-        got
-    }
-
-    /// Tells the firehose of a message that was taken.
-    fn tell_taken(&self, queue: &Queue, got: &GotMessage) {
-        let (node, holder) = (&self.node, &self.holder);
-        if !node.firehose.runs_in(&queue.vhost) {
-            return;
-        }
-        let name = queue.name.as_str();
-        let told = |view: MessageView<'_>| {
-            TraceCopy::delivered(node, holder, &view, name, got.redelivered)
-        };
-        firehose::publish(node, &queue.vhost, got.with_view(told).flatten());
-    }
-}
-
-fn call_refusal(error: CallError, queue: &Arc<Queue>) -> Refusal {
+pub(super) fn call_refusal(error: CallError, queue: &Arc<Queue>) -> Refusal {
     match error {
         CallError::Fault(fault) => refusal(fault, queue),
         CallError::Refused(refusal) => refusal,
@@ -359,7 +209,7 @@ fn call_refusal(error: CallError, queue: &Arc<Queue>) -> Refusal {
 }
 
 /// The queue's fault with the words' parts that only the shell knows.
-fn refusal(fault: QueueFault, queue: &Arc<Queue>) -> Refusal {
+pub(super) fn refusal(fault: QueueFault, queue: &Arc<Queue>) -> Refusal {
     let (name, vhost) = (queue.name.clone(), queue.vhost.clone());
     match fault {
         QueueFault::ExclusiveUse => Refusal::ExclusiveUse { queue: name, vhost },

@@ -6,8 +6,9 @@
 use amqp::Properties;
 use broker_core::router::has_carbon_copies;
 
-use super::publish::{Prepared, Publish};
-use crate::engine::route_cache::is_same_name;
+use super::prepare::Prepared;
+use super::publish::Publish;
+use crate::base::names::is_same_name;
 
 /// A longer property block is not kept.
 const PROPERTIES_BYTES_MAX: usize = 512;

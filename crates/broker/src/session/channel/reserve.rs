@@ -8,7 +8,8 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, ReturnCause, Settlement};
 
 use super::Channel;
-use super::publish::{Prepared, Publish};
+use super::prepare::Prepared;
+use super::publish::Publish;
 use crate::log::republish_progress::{Destination, Progress};
 use crate::queue::Queue;
 

@@ -7,7 +7,8 @@ use broker_core::Refusal;
 use broker_core::channel::TransactionParts;
 
 use super::Channel;
-use super::publish::{Prepared, Publish};
+use super::prepare::Prepared;
+use super::publish::Publish;
 use super::transaction_buffer::{UncommittedBytes, UncommittedStore};
 use crate::log::completion::CommitReceipt;
 

@@ -1,0 +1,152 @@
+//! Limits on how fast a user or vhost may open connections and publish.
+
+use std::collections::HashMap;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_core::Refusal;
+use broker_core::rate::RateGate;
+use broker_core::refusal::{Tenant, TenantThing};
+use parking_lot::Mutex;
+
+use super::connection_state::SessionShared;
+use crate::base::clock;
+use crate::base::limits::{CONNECTION_RATES_MAX, PUBLISH_RATES_MAX};
+
+/// Longest wait of a connection that comes too soon; later ones are refused.
+const CONNECTION_WAIT_MS_MAX: u64 = 5_000;
+
+/// How fast connections come, for each user and vhost with a limit.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionRates(Mutex<HashMap<Tenant, RateGate>>);
+
+impl ConnectionRates {
+    pub(crate) fn forget(&self, tenant: &Tenant) {
+        self.0.lock().remove(tenant);
+    }
+
+    /// Takes a place at the gate of one tenant.
+    pub(crate) fn enter(&self, tenant: &Tenant, per_second: u64) -> Result<Duration, Refusal> {
+        let refused = || Refusal::TenantLimit {
+            what: TenantThing::ConnectionRate,
+            holder: tenant.clone(),
+            limit: per_second,
+        };
+        let per_second = NonZeroU64::new(per_second).ok_or_else(refused)?;
+        let now_us = clock::now_us();
+        let mut gates = self.0.lock();
+        if gates.len() >= CONNECTION_RATES_MAX {
+            gates.retain(|_, gate| !gate.is_at_rest(now_us));
+        }
+        let gate = gates.entry(tenant.clone()).or_default();
+        let wait_us = gate.enter(now_us, per_second, CONNECTION_WAIT_MS_MAX * 1_000);
+        wait_us.map(Duration::from_micros).ok_or_else(refused)
+    }
+}
+
+/// Longest time that one message can make its publishers wait, in microseconds: one that is much
+/// larger than the bytes of a second must not stop them for hours.
+const PUBLISH_WAIT_US_MAX: u64 = 60_000_000;
+
+/// A rate that a channel's publishes are charged to, with all others of its holder.
+pub(crate) struct Pace {
+    pub(crate) what: TenantThing,
+    pub(crate) holder: Tenant,
+    pub(crate) per_second: NonZeroU64,
+    pub(crate) gate: Arc<Mutex<RateGate>>,
+}
+
+impl Pace {
+    /// Charges a publish; answers until when its connection has to wait.
+    fn charge(&self, now_us: u64, body_bytes: usize) -> Option<Paced> {
+        let amount = match self.what {
+            TenantThing::PublishBytesRate => body_bytes as u64,
+            _ => 1,
+        };
+        let mut gate = self.gate.lock();
+        let wait_us = gate.charge(now_us, self.per_second, amount, PUBLISH_WAIT_US_MAX);
+        (wait_us > 0).then(|| Paced {
+            until_us: now_us + wait_us,
+            why: Refusal::TenantLimit {
+                what: self.what,
+                holder: self.holder.clone(),
+                limit: self.per_second.get(),
+            },
+        })
+    }
+}
+
+/// A connection waits, since somebody published as much as a limit allows.
+#[derive(Clone, Debug)]
+pub(crate) struct Paced {
+    /// Until then, in microseconds since the epoch.
+    until_us: u64,
+    /// The limit, as a refusal would name it.
+    why: Refusal,
+}
+
+impl Paced {
+    /// How much longer it waits, and why; `None` if it need not any more.
+    pub(crate) fn left(&self) -> Option<(Duration, Refusal)> {
+        let left_us = self.until_us.checked_sub(clock::now_us())?;
+        Some((Duration::from_micros(left_us.max(1)), self.why.clone()))
+    }
+}
+
+/// Charges a publish to all its paces; the longest wait becomes the session's.
+pub(crate) fn charge(paces: &[Pace], session: &SessionShared, body_bytes: usize) {
+    let now_us = clock::now_us();
+    let waits = paces
+        .iter()
+        .filter_map(|pace| pace.charge(now_us, body_bytes));
+    if let Some(longest) = waits.max_by_key(|paced| paced.until_us) {
+        session.pace(longest);
+    }
+}
+
+/// How much is published, for each user and vhost with a limit.
+#[derive(Debug, Default)]
+pub(crate) struct PublishRates(Mutex<HashMap<(TenantThing, Tenant), SharedGate>>);
+
+/// A rate that all channels of its holder are charged to.
+type SharedGate = Arc<Mutex<RateGate>>;
+
+impl PublishRates {
+    pub(crate) fn forget(&self, tenant: &Tenant) {
+        self.0.lock().retain(|(_, holder), _| holder != tenant);
+    }
+
+    pub(crate) fn gate(&self, what: TenantThing, holder: &Tenant) -> SharedGate {
+        let mut gates = self.0.lock();
+        if gates.len() >= PUBLISH_RATES_MAX {
+            let now_us = clock::now_us();
+            gates.retain(|_, gate| Arc::strong_count(gate) > 1 || !gate.lock().is_at_rest(now_us));
+        }
+        gates.entry((what, holder.clone())).or_default().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::VhostName;
+
+    use super::*;
+
+    #[test]
+    fn the_rates_of_a_deleted_tenant_are_forgotten_and_those_of_others_stay() {
+        let tenants = ["gone", "stays"].map(|name| Tenant::Vhost(VhostName::new(name)));
+        let (connections, publishes) = (ConnectionRates::default(), PublishRates::default());
+        for tenant in &tenants {
+            assert!(connections.enter(tenant, 1).is_ok());
+            publishes.gate(TenantThing::PublishBytesRate, tenant);
+        }
+        let [gone, stays] = tenants;
+        connections.forget(&gone);
+        publishes.forget(&gone);
+        let connecting: Vec<Tenant> = connections.0.lock().keys().cloned().collect();
+        let publishing: Vec<Tenant> = publishes.0.lock().keys().map(|key| key.1.clone()).collect();
+        assert_eq!(connecting, publishing);
+        assert_eq!(connecting, [stays]);
+    }
+}

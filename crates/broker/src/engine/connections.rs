@@ -1,0 +1,82 @@
+//! Work on all the queues that a channel or connection uses, mostly when it ends.
+
+use std::sync::Arc;
+
+use broker_core::queue::ReturnCause;
+use rustc_hash::FxHashSet;
+
+use super::{Deletion, Node};
+use crate::base::offload;
+use crate::client::channel_state::Holder;
+use crate::client::connection_state::SessionShared;
+use crate::queue::After;
+
+impl Node {
+    /// Ends the consumers and deliveries of a channel in all its queues. Queues that lose their
+    /// last consumer by it are deleted when this returns.
+    pub(crate) async fn detach(&self, holder: &Arc<Holder>, cause: ReturnCause) {
+        let in_hand = holder.deliveries.lock().unacked.len() as u64;
+        for gone in offload::in_place(in_hand, || self.detach_now(holder, cause)) {
+            let _ = gone.await;
+        }
+    }
+
+    /// The channels of a session are about to end: none of them gets anything more.
+    pub(crate) fn silence(&self, session: &SessionShared) {
+        let holders = session.channels.lock().clone();
+        for holder in &holders {
+            let queues = holder.deliveries.lock().queues.to_vec();
+            for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
+                queue.silence(holder.id);
+            }
+        }
+        if holders.len() > 1 {
+            self.silence_away(session.id);
+        }
+    }
+
+    pub(super) fn detach_now(&self, holder: &Arc<Holder>, cause: ReturnCause) -> Vec<Deletion> {
+        holder.end_hold(self);
+        let queues = {
+            let mut deliveries = holder.deliveries.lock();
+            deliveries.open = false;
+            std::mem::take(&mut deliveries.queues).to_vec()
+        };
+        let queues = queues.into_iter().filter_map(|id| self.queue(id));
+        let gone = queues
+            .filter_map(|queue| {
+                let mut after = After::default();
+                queue.detach(self, holder.id, cause, &mut after);
+                self.carry_out(&queue, after)
+            })
+            .collect();
+        self.empty_hands(holder);
+        gone
+    }
+
+    pub(crate) fn forget_session(&self, session: &SessionShared) {
+        let removed = self.sessions.remove(&session.id).is_some();
+        if removed && !session.is_internal() {
+            self.traffic.connection_closed(session);
+            self.events.connection(session, false);
+        }
+    }
+
+    pub(crate) fn consumers_of_session(&self, session: &SessionShared) -> usize {
+        let holders = session.channels.lock().clone();
+        holders.iter().map(|holder| self.consumers_of(holder)).sum()
+    }
+
+    /// Those in queues of this node, and those that are attached to a queue elsewhere.
+    pub(crate) fn consumers_of(&self, holder: &Holder) -> usize {
+        let queues = holder.deliveries.lock().queues.to_vec();
+        let mut consumers = FxHashSet::default();
+        for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
+            queue.with_state(|state| consumers.extend(state.machine.consumers_of(holder.id)));
+        }
+        if let Some(replication) = &self.replication {
+            consumers.extend(replication.attachments.of_channel(holder));
+        }
+        consumers.len()
+    }
+}

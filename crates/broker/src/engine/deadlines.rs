@@ -1,0 +1,46 @@
+//! The task that runs each queue when its deadline comes.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use super::Node;
+use crate::base::clock;
+use crate::queue::timers::Timers;
+
+/// Longest sleep, so that the task notices the end of its node.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// Calls the queues when they are due, for as long as the node lives. The node is not held while
+/// the task sleeps.
+pub(crate) async fn run(timers: Arc<Timers>, node: Weak<Node>) {
+    let mut watch = clock::Watch::new();
+    loop {
+        let Some(alive) = node.upgrade() else { return };
+        let (now, has_jumped) = watch.look();
+        if has_jumped {
+            tracing::warn!(
+                "the system clock changed: restarted consumer timeouts and queue expiry timers; \
+                 message TTLs follow the new time"
+            );
+            alive
+                .all_queues()
+                .iter()
+                .for_each(|queue| queue.clock_was_set(&alive));
+        }
+        for id in timers.due(now) {
+            if let Some(queue) = alive.queue(id) {
+                queue.on_deadline(&alive);
+            }
+        }
+        drop(alive);
+        // A queue with much to expire or to drop is due again at once, and sockets would never be looked at.
+        tokio::task::yield_now().await;
+        let wait = timers.next().map_or(SLEEP_MAX, |at| {
+            Duration::from_millis(at.since(clock::now()).0).min(SLEEP_MAX)
+        });
+        tokio::select! {
+            () = timers.earlier.notified() => {}
+            () = tokio::time::sleep(wait) => {}
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Runs the work that a queue defers until its lock is released.
+
+use std::sync::Arc;
+
+use broker_core::Refusal;
+use broker_core::metadata::{MetadataChange, QueueGone, QueueId};
+use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
+
+use super::{Deletion, Node, dead_letter, firehose};
+use crate::client::channel_state::Holder;
+use crate::client::signals::Signal;
+use crate::queue::{After, Queue};
+
+impl Node {
+    /// What a queue wanted done once its lock was free. Answers the deletion that was started, for
+    /// those who want to wait for it.
+    pub(crate) fn carry_out(&self, queue: &Arc<Queue>, after: After) -> Option<Deletion> {
+        if !after.trace_copies.is_empty() {
+            firehose::publish(self, &queue.vhost, after.trace_copies);
+        }
+        if after.has_letters {
+            dead_letter::dead_letter(self, queue);
+        }
+        if after.room {
+            queue.let_in(self);
+        }
+        for (holder, timed_out, told) in after.timed_out {
+            self.incident(queue, told);
+            self.on_timeout(&holder, &timed_out);
+            self.room_in_hand(&holder);
+        }
+        self.wake_waiting(&after.full_hands);
+        after.gone.map(|why| self.delete_by_broker(queue.id, why))
+    }
+
+    fn delete_by_broker(&self, queue: QueueId, why: QueueGone) -> Deletion {
+        self.metadata
+            .propose(&MetadataChange::RemoveQueue { queue, why })
+    }
+
+    /// A consumer kept deliveries for too long.
+    fn on_timeout(&self, holder: &Arc<Holder>, timed_out: &TimedOut) {
+        let channel = holder.number;
+
+        if timed_out.action == TimeoutAction::CloseChannel {
+            let refusal = Refusal::DeliveryTimedOut {
+                channel,
+                timeout_ms: timed_out.timeout_ms,
+            };
+            holder.session.signals.send(Signal::CloseChannel {
+                number: channel,
+                refusal,
+            });
+            self.detach_now(holder, ReturnCause::Timeout);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Updates the queues, connections and limits of the node after a metadata change.
+
+use std::sync::atomic::Ordering;
+
+use broker_core::metadata::MetadataEvent;
+use broker_core::refusal::Tenant;
+use broker_core::{Refusal, VhostName};
+
+use super::{Node, delayed};
+
+impl Node {
+    /// Acts on what followed from a committed change.
+    pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
+        for event in events {
+            self.traffic.on_event(event);
+            self.events.metadata(event);
+            match event {
+                MetadataEvent::QueueDeclared {
+                    record,
+                    created: true,
+                } => {
+                    // Its time without use begins to count.
+                    self.declared(self.new_queue(record)).awake(self);
+                    self.retry_dead_letters(&record.vhost);
+                }
+                MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
+                MetadataEvent::QueueReconfigured { record } => {
+                    if let Some(queue) = self.queue(record.id) {
+                        queue.reconfigure(self, &record.settings);
+                        queue.retry_dead_letters(self);
+                    }
+                }
+                MetadataEvent::Bound {
+                    vhost,
+                    binding,
+                    created: true,
+                } => {
+                    self.histories.tell(self, vhost, binding);
+                    self.retry_dead_letters(vhost);
+                }
+                MetadataEvent::ExchangeDeclared {
+                    record,
+                    created: true,
+                } => {
+                    if let Some(store) = delayed::store(self, record) {
+                        self.declared(store).awake(self);
+                    }
+                    self.retry_dead_letters(&record.vhost);
+                }
+                MetadataEvent::ExchangeDeleted { record, .. } => {
+                    self.histories.forget(&record.vhost, &record.name);
+                    if let Some(store) = record.delay_store {
+                        self.remove_queue(store);
+                    }
+                }
+                MetadataEvent::NodeJoined { .. }
+                | MetadataEvent::NodeForgotten { .. }
+                | MetadataEvent::ClusterIdAssigned => {
+                    if let Some(replication) = &self.replication {
+                        replication.refresh_nodes(self);
+                    }
+                }
+                MetadataEvent::UserDeleted { user } => {
+                    let refusal = Refusal::UserDeleted { user: user.clone() };
+                    self.close_sessions(refusal, |session| session.options.user == *user);
+                    self.forget_tenant(&Tenant::User(user.clone()));
+                }
+                MetadataEvent::UserLimitsChanged { user } => {
+                    self.in_hand_limits_changed(&Tenant::User(user.clone()));
+                }
+                MetadataEvent::VhostLimitsChanged { vhost } => {
+                    self.in_hand_limits_changed(&Tenant::Vhost(vhost.clone()));
+                }
+                MetadataEvent::VhostTracing { .. } => {
+                    self.firehose.adjust(&self.metadata.read());
+                }
+                MetadataEvent::VhostDeleted { vhost } => self.forget_vhost(vhost),
+                _ => {}
+            }
+        }
+    }
+
+    /// Ends what the node keeps under the name of a deleted vhost. Its queues and exchanges have gone before.
+    fn forget_vhost(&self, vhost: &VhostName) {
+        self.firehose.adjust(&self.metadata.read());
+        self.flow.memory.forget_vhost(vhost);
+        for session in &self.sessions {
+            if session.options.vhost == *vhost {
+                session.is_vhost_deleted.store(true, Ordering::Release);
+            }
+        }
+        self.traffic.vhost_deleted(vhost);
+        self.incidents.forget_vhost(vhost);
+        let refusal = Refusal::VhostDeleted {
+            vhost: vhost.clone(),
+        };
+        self.close_sessions(refusal, |session| session.options.vhost == *vhost);
+        self.forget_tenant(&Tenant::Vhost(vhost.clone()));
+    }
+
+    /// A user or vhost is deleted: a new one of its name does not wait for what it has used.
+    pub(crate) fn forget_tenant(&self, tenant: &Tenant) {
+        self.connection_rates.forget(tenant);
+        self.publish_rates.forget(tenant);
+        self.in_hand_limits_changed(tenant);
+    }
+}

@@ -1,0 +1,154 @@
+//! Creates and removes the live queues of the node.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use broker_core::ExchangeName;
+use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::settings::{QueueKind, QueueSettings};
+use storage::{StoreId, StreamId};
+
+use super::restore::{restore_batch, restore_queue};
+use super::{Node, delayed};
+use crate::format::ids::stream_of;
+use crate::log::staging_of;
+use crate::queue::{Lane, Queue};
+use crate::replication::proxy::publish::AwayLane;
+use crate::resources::memory::QueueMemory;
+
+impl Node {
+    /// A queue is declared. Messages for it may be here already.
+    pub(crate) fn declared(&self, queue: Queue) -> Arc<Queue> {
+        let queue = Arc::new(queue);
+        let Some(replication) = &self.replication else {
+            self.publish_queue(queue.clone());
+            return queue;
+        };
+        let checkpoint = replication.claim(queue.store()).unwrap_or_default();
+        restore_queue(self, &queue, checkpoint);
+        replication.take_early(queue.id, |batches| {
+            for early in batches {
+                let kept = restore_batch(self, &early, &mut |target| {
+                    (target == queue.id.0).then(|| queue.clone())
+                });
+                if let Err(error) = kept {
+                    tracing::error!(queue = %queue.name, %error, "failed to read a batch that arrived before its queue was declared");
+                }
+            }
+            self.publish_queue(queue.clone());
+        });
+        queue
+    }
+
+    /// Makes the store of a delayed exchange; nobody finds it yet.
+    pub(crate) fn new_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
+        let mut store = self.new_queue(record);
+        store.holds_for = Some(exchange);
+        store
+    }
+
+    /// Makes the live queue of a record; nobody finds it yet.
+    pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
+        let memory = QueueMemory::new(&self.flow.memory, &record.vhost);
+        Queue::new(record, self.lane_of(record), memory)
+    }
+
+    fn lane_of(&self, record: &QueueRecord) -> Lane {
+        if let Some(away) = self.away_lane(record) {
+            return away;
+        }
+        match (record.kind, record.durable) {
+            (QueueKind::Quorum, _) => Lane::Group(record.group % self.options.groups + 1),
+            (_, true) => Lane::Group(crate::log::LOCAL_LANE),
+            (_, false) => Lane::Inline,
+        }
+    }
+
+    /// The lane to the node that a classic queue lives on, if that is another one.
+    fn away_lane(&self, record: &QueueRecord) -> Option<Lane> {
+        let replication = self.replication.as_ref()?;
+        let here = record.lives_on(replication.core_node());
+        // 0: it is from before there was a cluster.
+        if record.kind == QueueKind::Quorum || here || record.home.0 == 0 {
+            return None;
+        }
+        // Numbers of nodes begin at 1, and have a bound (`NODES_MAX`).
+        let lane = self.options.groups + record.home.0 as u32;
+        self.groups.open_away(lane, || {
+            let away = AwayLane::new(self.me.clone(), cluster::NodeId(record.home.0));
+            staging_of(&self.me, lane, Arc::new(Arc::new(away)))
+        });
+        Some(Lane::Away(lane))
+    }
+
+    /// The queue is there for everybody.
+    pub(crate) fn publish_queue(&self, queue: Arc<Queue>) {
+        let id = queue.id;
+        self.queues.insert(id, queue.clone());
+        self.note_limits(&queue);
+        // Last: one that was heard of and is not there counts as deleted.
+        self.heard_of_queues_below(id.0 + 1);
+    }
+
+    pub(crate) fn heard_of_queues_below(&self, number: u64) {
+        self.queues_heard_of.fetch_max(number, Ordering::AcqRel);
+    }
+
+    pub(crate) fn remove_queue(&self, id: QueueId) {
+        let Some((_, queue)) = self.queues.remove(&id) else {
+            return;
+        };
+        if queue.with_state(|state| state.ends_empty()) {
+            self.ended_empty.add(id);
+        }
+        self.dead_letters_held(id, false);
+        if queue.holds_for.is_none() {
+            let traffic = queue.with_state(|state| state.clients.traffic);
+            self.traffic.queue_deleted(queue.kind, traffic);
+        }
+        queue.close(self);
+        self.cancel_attached(id);
+        queue.gate.close(self, &queue);
+        match queue.lane {
+            Lane::Inline => self.storage.paged().drop_store(queue.store()),
+            Lane::Group(_) => self.storage.drop_store(queue.store()),
+            Lane::Away(_) => {}
+        }
+    }
+
+    /// Drops those of these stores whose queue or delayed exchange was deleted without this node dropping them.
+    pub(crate) fn drop_deleted_stores(&self, stores: Vec<StoreId>) {
+        for store in stores {
+            // In this order: a queue is published before it counts as heard of.
+            let id = QueueId(store.0);
+            if self.knows_of(id) && self.queue(id).is_none() {
+                self.storage.drop_store(store);
+            }
+        }
+    }
+
+    /// Whether the queue's number was given out on this node's metadata.
+    pub(crate) fn knows_of(&self, queue: QueueId) -> bool {
+        queue.0 < self.queues_heard_of.load(Ordering::Acquire)
+    }
+
+    /// None in particular, if it was deleted a moment ago.
+    pub(crate) fn settings_of(&self, queue: &Queue) -> Arc<QueueSettings> {
+        if let Some(exchange) = &queue.holds_for {
+            return Arc::new(delayed::settings(exchange));
+        }
+        let metadata = self.metadata.read();
+        let record = metadata.queue_by_id(queue.id);
+        record
+            .map(|record| record.settings.clone())
+            .unwrap_or_default()
+    }
+
+    /// The queues of a replica group.
+    pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<crate::queue::Queue>> {
+        let mut queues = self.all_queues();
+        queues
+            .retain(|queue| matches!(queue.lane, Lane::Group(group) if stream_of(group) == stream));
+        queues
+    }
+}

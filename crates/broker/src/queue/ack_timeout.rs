@@ -1,0 +1,72 @@
+//! Deliveries that are not acknowledged in time, and extensions of their deadlines.
+
+use std::sync::Arc;
+
+use broker_core::queue::{Effect, Effects, EntryId, HolderId, TimedOut, TimeoutAction};
+
+use super::{After, Queue, QueueState};
+use crate::client::channel_state::Holder;
+use crate::engine::Node;
+use crate::format::message_ref::Content;
+use crate::stats::incidents::IncidentKind;
+
+impl Queue {
+    /// Late deliveries have been taken back: their tags mean nothing any more, before the same
+    /// messages go out again under others.
+    pub(super) fn withdraw_late(
+        &self,
+        node: &Node,
+        state: &QueueState,
+        effects: &Effects<Content>,
+    ) {
+        for effect in effects {
+            let Effect::TimedOut(late) = effect else {
+                continue;
+            };
+            node.tell_late(self.id, late);
+            if late.action == TimeoutAction::CloseChannel {
+                continue;
+            }
+            if let Some(holder) = state.clients.holders.get(&late.holder) {
+                holder.withdraw(self.id, &late.entries);
+            }
+        }
+    }
+
+    /// What is told of late deliveries. Before their tags are withdrawn: it names one.
+    pub(super) fn about_late(
+        &self,
+        state: &QueueState,
+        effects: &Effects<Content>,
+    ) -> Vec<(Arc<Holder>, TimedOut, IncidentKind)> {
+        let late = effects.iter().filter_map(|effect| match effect {
+            Effect::TimedOut(late) => Some(&**late),
+            _ => None,
+        });
+        let told = late.filter_map(|late| {
+            let holder = state.clients.holders.get(&late.holder)?;
+            let tag = holder.deliveries.lock().unacked.tag_of(self.id, late.entry);
+            let kind = IncidentKind::DeliveryTimedOut {
+                consumer: late.tag.clone(),
+                client: holder.session.client_name(),
+                channel: holder.number,
+                delivery_tag: tag.map(|tag| tag.0),
+                timeout_ms: late.timeout_ms,
+                action: late.action,
+            };
+            Some((holder.clone(), late.clone(), kind))
+        });
+        told.collect()
+    }
+
+    /// Pushes the deadline of a delivery back. Answers whether the channel holds it.
+    pub(crate) fn extend(self: &Arc<Self>, node: &Node, holder: HolderId, entry: EntryId) -> bool {
+        let mut extended = false;
+        let mut after = After::default();
+        self.act(node, &mut after, |machine, now, _| {
+            extended = machine.extend(now, holder, entry);
+        });
+        node.carry_out(self, after);
+        extended
+    }
+}

@@ -1,0 +1,142 @@
+//! The logs of the replica groups in the journal: their replay at a start, and their checkpoints.
+
+use cluster::{LogFault, LogNotes, ReplayedLog};
+use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
+
+use super::Replication;
+use super::membership::identity;
+use crate::base::data_dir::RESTORED;
+use crate::base::error::OpenError;
+use crate::engine::Node;
+use crate::format::ids::{METADATA_STREAM, control_store, stream_of, stream_of_control};
+use crate::format::journal_index::Files;
+use crate::options::BrokerOptions;
+
+impl Replication {
+    /// Reads the node's identity and the groups' saved states, before the journal is replayed.
+    pub(crate) fn prepare(
+        &self,
+        recovery: &Recovery,
+        options: &BrokerOptions,
+    ) -> Result<(), OpenError> {
+        let identity = identity::load(&options.data_dir, self.options.node)?;
+        self.identity.get_or_init(|| identity);
+        let streams = (1..=options.groups).map(stream_of).chain([METADATA_STREAM]);
+        let mut logs = self.logs.lock();
+        let is_restored = options.data_dir.join(RESTORED).exists();
+        for stream in streams {
+            let saved = recovery.checkpoint(control_store(stream))?;
+            let saved = saved.as_ref().map(|saved| &saved.blob[..]);
+            let mut log = ReplayedLog::new(stream, saved)?;
+            if is_restored {
+                log.mark_restored();
+            }
+            logs.insert(stream, log);
+        }
+        Ok(())
+    }
+
+    /// Takes a record of a replicated group out of the replay.
+    pub(crate) fn replay(&self, files: &Files, record: &ReplayedRecord) -> Result<bool, OpenError> {
+        let mut logs = self.logs.lock();
+        let ReplayedRecord {
+            at, stream, index, ..
+        } = *record;
+        if let Some(log) = logs.get_mut(&stream) {
+            files.note_store(Some(at), stream, index, control_store(stream));
+            let taken = log.batch(index, record.payload.clone(), at);
+            taken.map_err(|fault| match fault {
+                LogFault::NotReplicated { .. } => OpenError::NotClustered,
+                fault => fault.into(),
+            })?;
+            files.truncate(stream, log.last_index());
+            return Ok(true);
+        }
+        let own = StreamId(stream.0 & !(1 << 30));
+        let Some(log) = logs.get_mut(&own).filter(|_| own != stream) else {
+            return Ok(false);
+        };
+        match log.control(index, &record.payload)? {
+            Some(entry) => files.note_store(Some(at), own, entry, control_store(own)),
+            None => files.note_store(Some(at), stream, index, control_store(own)),
+        }
+        files.truncate(own, log.last_index());
+        Ok(true)
+    }
+
+    /// Whether the replayed journal says that this node was one of a cluster.
+    pub(crate) fn was_in_a_cluster(&self) -> bool {
+        let logs = self.logs.lock();
+        logs.get(&METADATA_STREAM)
+            .is_some_and(ReplayedLog::has_control_records)
+    }
+
+    /// Whether every group has applied its entries in the file, those without a batch too. An entry that is
+    /// written and not committed is nowhere else on this member, and neither is a batch that waits for the news of its queue.
+    pub(crate) fn has_applied(&self, node: &Node, file: FileId) -> bool {
+        let files = &node.files;
+        let last_of = |stream| files.indexes(file, stream).map_or(0, |(_, last)| last);
+        let metadata = self.metadata();
+        // The queues last: those of an entry are noted when it is applied.
+        metadata.is_none_or(|group| group.has_applied(last_of(METADATA_STREAM)))
+            && (1..)
+                .zip(self.groups())
+                .all(|(number, group)| group.has_applied(last_of(stream_of(number))))
+            && files
+                .newest_queue(file)
+                .is_none_or(|queue| node.knows_of(queue))
+    }
+
+    /// Writes a group's own state for a journal file that is being flushed.
+    pub(crate) fn checkpoint(
+        &self,
+        files: &Files,
+        store: StoreId,
+        out: &mut Vec<u8>,
+    ) -> Option<u64> {
+        let stream = stream_of_control(store)?;
+        let flushed = files.flushed(stream);
+        if stream == METADATA_STREAM {
+            return self.metadata()?.checkpoint(flushed, out);
+        }
+        self.group(stream.0 - 1)?.checkpoint(flushed, out)
+    }
+
+    /// A journal file is gone: logs need not keep what is in checkpoints.
+    pub(crate) fn released(&self, files: &Files) {
+        if let Some(metadata) = self.metadata() {
+            metadata.covered(files.flushed(METADATA_STREAM));
+        }
+        for (number, group) in (1..).zip(self.groups()) {
+            group.covered(files.flushed(stream_of(number)));
+        }
+    }
+}
+
+/// Where a group's records lie, for the flush of their files.
+pub(super) struct Notes {
+    pub(super) node: std::sync::Weak<Node>,
+    pub(super) stream: StreamId,
+}
+
+impl LogNotes for Notes {
+    fn truncated(&self, last_index: u64) {
+        if let Some(node) = self.node.upgrade() {
+            node.files.truncate(self.stream, last_index);
+        }
+    }
+
+    fn durable(&self, at: Position, index: Option<u64>) {
+        let Some(node) = self.node.upgrade() else {
+            return;
+        };
+        let store = control_store(self.stream);
+        match index {
+            Some(index) => node.files.note_store(Some(at), self.stream, index, store),
+            None => {
+                let control = cluster::control_stream(self.stream);
+                node.files.note_store(Some(at), control, 0, store);
+            }
+        }
+    }
+}

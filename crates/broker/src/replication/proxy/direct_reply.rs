@@ -1,0 +1,45 @@
+//! Forwards direct replies to the node of their requester.
+
+use bytes::Bytes;
+use cluster::{NodeId, Skill};
+
+use crate::engine::Node;
+use crate::format::batch::NewMessage;
+use crate::format::message_view::MessageView;
+use crate::format::routing_key::RoutingKey;
+use crate::replication::protocol::{Wire, WireMessage};
+
+impl Node {
+    /// Hands a direct reply to the node of its requester. Nobody is told about one that is lost.
+    pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
+        let links = self.replication.as_ref().map(|own| &own.links);
+        let takes_name = links.is_some_and(|links| links.has(to, Skill::Routing));
+        let owner = Bytes::copy_from_slice(reply.body);
+        let message = WireMessage::of(&MessageView {
+            exchange: reply.exchange,
+            // An earlier release finds the requester by the key.
+            routing_key: match takes_name {
+                true => reply.routing_key,
+                false => RoutingKey::new(name.as_bytes()),
+            },
+            properties: reply.properties,
+            body: &owner,
+            owner: &owner,
+        });
+        let reply = match takes_name {
+            true => Wire::ReplyTo {
+                name: name.to_owned(),
+                message,
+            },
+            false => Wire::Reply { message },
+        };
+        self.say(to, &reply);
+    }
+
+    pub(in crate::replication) fn heard_reply(&self, message: &WireMessage) {
+        let reply = message.published();
+        if let Ok(name) = str::from_utf8(&reply.routing_key.bytes()) {
+            self.replies.deliver_here(self, name, &reply);
+        }
+    }
+}

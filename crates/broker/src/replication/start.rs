@@ -1,0 +1,167 @@
+//! Opens the links and the replica groups of a node.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster::{
+    Beginning, JournalDisk, NodeId, RaftGroup, RaftTimes, ReplayedLog, TcpOptions, TcpTransport,
+};
+use storage::StreamId;
+use tokio::time::Instant;
+
+use super::Replication;
+use super::journal::Notes;
+use super::membership::nodes;
+use crate::base::data_dir::{self, RESTORED};
+use crate::base::error::OpenError;
+use crate::engine::Node;
+use crate::engine::apply::QueueGroup;
+use crate::engine::metadata_machine::MetadataMachine;
+use crate::format::ids::{METADATA_STREAM, stream_of};
+
+/// How long a node that starts for the first time waits for its groups to begin.
+const BEGIN_TIME_MAX: Duration = Duration::from_secs(5);
+
+const BEGIN_LOOK: Duration = Duration::from_millis(5);
+
+impl Replication {
+    /// Opens the groups and the links. The journal must run.
+    pub(crate) fn open(
+        &self,
+        node: &Arc<Node>,
+        journal: &storage::Journal<cluster::Tag>,
+        commits: &cluster::CommitShards,
+    ) -> Result<(), OpenError> {
+        let runtime = tokio::runtime::Handle::current();
+        let options = &self.options;
+        let dir = &node.options.data_dir;
+        let is_restored = dir.join(RESTORED).exists();
+        if is_restored {
+            tracing::warn!(
+                "this node's data was restored or repaired; it votes once it has caught up, \
+                 which requires all other nodes to run"
+            );
+            // The groups log this before anything can flush a full journal.
+            journal.overdraw_once();
+        }
+        if options.alone {
+            // It has most likely filled up while the majority was missing.
+            journal.overdraw_once();
+            self.identity().start_new_cluster()?;
+        }
+        let last_index = self
+            .logs
+            .lock()
+            .get(&METADATA_STREAM)
+            .map(ReplayedLog::last_index);
+        self.identity().set_blank(last_index == Some(0));
+        let listener = options.listener.try_clone().map_err(OpenError::Thread)?;
+        listener.set_nonblocking(true).map_err(OpenError::Thread)?;
+        runtime.block_on(async {
+            let listener =
+                tokio::net::TcpListener::from_std(listener).map_err(OpenError::Thread)?;
+            let peers = self.nodes.all();
+            let tcp = TcpOptions {
+                peers: peers
+                    .into_iter()
+                    .map(|member| (NodeId(member.node), member.address))
+                    .collect(),
+                secret: options.secret.clone(),
+                identity: self.identity().clone(),
+                security: options.security.clone(),
+            };
+            let service: std::sync::Weak<Node> = node.me.clone();
+            self.links.serve(service);
+            let transport = TcpTransport::start(&self.links, listener, tcp);
+            self.nodes.connect(transport);
+            let machine = Arc::new(MetadataMachine::new(node.me.clone()));
+            let members = self.nodes.numbers();
+            let metadata = self
+                .open_group(node, METADATA_STREAM, machine, &members, journal, commits)
+                .await?;
+            let set = self.metadata.set(metadata).is_ok();
+            let mut groups = Vec::new();
+            for group in 1..=node.options.groups {
+                let stream = stream_of(group);
+                let machine = Arc::new(QueueGroup::new(node.me.clone(), stream));
+                let members = self.members_of(group);
+                groups.push(
+                    self.open_group(node, stream, machine, &members, journal, commits)
+                        .await?,
+                );
+            }
+            let set = set && self.groups.set(groups).is_ok();
+            debug_assert!(set, "the groups are opened once");
+            if is_restored {
+                data_dir::unmark(dir, RESTORED).map_err(|source| storage::StorageError::Io {
+                    doing: "remove",
+                    path: dir.join(RESTORED),
+                    source,
+                })?;
+            }
+            tokio::spawn(nodes::tend(node.me.clone()));
+            if options.alone {
+                tokio::spawn(nodes::forget_others(node.me.clone()));
+            }
+            Ok(())
+        })
+    }
+
+    async fn open_group<M: cluster::SnapshotMachine>(
+        &self,
+        node: &Arc<Node>,
+        stream: StreamId,
+        machine: Arc<M>,
+        members: &[NodeId],
+        journal: &storage::Journal<cluster::Tag>,
+        commits: &cluster::CommitShards,
+    ) -> Result<Arc<RaftGroup<M>>, OpenError> {
+        let mut log = match self.logs.lock().remove(&stream) {
+            Some(log) => log,
+            None => ReplayedLog::new(stream, None)?,
+        };
+        log.continue_control(journal.last_index(cluster::control_stream(stream)));
+        let disk = JournalDisk::open(stream, journal.clone(), commits);
+        let notes = Arc::new(Notes {
+            node: node.me.clone(),
+            stream,
+        });
+        let times = RaftTimes::default();
+        let beginning = match self.metadata() {
+            _ if self.options.alone => Beginning::Alone,
+            Some(metadata) => Beginning::After(metadata.founding(), members),
+            None => Beginning::With(members),
+        };
+        RaftGroup::open(log, machine, &self.links, disk, notes, times, beginning)
+            .await
+            .map_err(|why| OpenError::Group {
+                stream: stream.0,
+                why,
+            })
+    }
+
+    /// Members of a group: those nodes, counted round from the group's number.
+    fn members_of(&self, group: u32) -> Vec<NodeId> {
+        let mut nodes: Vec<u64> = self.options.members.iter().map(|m| m.node).collect();
+        nodes.sort_unstable();
+        let size = self.options.group_size.min(nodes.len());
+        let first = group as usize % nodes.len().max(1);
+        let round = nodes.iter().cycle().skip(first).take(size);
+        round.map(|node| NodeId(*node)).collect()
+    }
+
+    /// A change that this node has asked for since its start is applied, and so are all before it.
+    pub(crate) fn has_started(&self) {
+        self.identity().set_blank(false);
+        self.is_starting.store(false, Ordering::Release);
+    }
+
+    /// Whoever hears that all nodes are ready may take one away. Bounded by [`BEGIN_TIME_MAX`]: one may be gone already.
+    pub(crate) async fn await_groups(&self) {
+        let end = Instant::now() + BEGIN_TIME_MAX;
+        while !self.groups().all(|group| group.has_begun()) && Instant::now() < end {
+            tokio::time::sleep(BEGIN_LOOK).await;
+        }
+    }
+}

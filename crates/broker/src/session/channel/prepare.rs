@@ -1,0 +1,250 @@
+//! Validates a publish and finds its route.
+
+use std::sync::Arc;
+
+use amqp::{Properties, PropertiesBuilder, SHORT_STRING_BYTES_MAX};
+use broker_core::metadata::QueueId;
+use broker_core::router::has_carbon_copies;
+use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
+
+use super::Channel;
+use super::publish::Publish;
+use super::publish_batch::RUN_BODY_BYTES_MAX;
+use crate::engine::Node;
+use crate::engine::direct_reply::REPLY_QUEUE;
+use crate::engine::route::Route;
+use crate::format::batch::{EntryMeta, NewMessage};
+use crate::format::routing_key::RoutingKey;
+use crate::log::republish_progress::Progress;
+use crate::queue::Queue;
+use crate::session::control_exchange::Door;
+
+impl Channel {
+    /// Checks a publish and finds its route.
+    #[inline(never)]
+    pub(super) fn prepare(
+        &mut self,
+        publish: &Publish<'_>,
+        is_cut_off: bool,
+    ) -> Result<Prepared, Refusal> {
+        let properties = Properties::trusted(publish.properties);
+        self.access.check_publish(
+            &self.node,
+            publish.exchange,
+            publish.routing_key,
+            properties,
+        )?;
+        self.access.check_size(publish.body.len())?;
+        let scan = properties.scan();
+        let door = Door::of(publish.exchange);
+        let escaped_key = self.check_key(publish.routing_key)?;
+        let route = match door.is_some() {
+            true => Ok(Arc::default()),
+            false => self.routes.route(
+                &self.node,
+                &self.holder.session.options.vhost,
+                publish.exchange,
+                publish.routing_key,
+                properties,
+            ),
+        };
+        // rabbitmq: of several faults the exchange's is told, then that of reply_to, of the
+        // expiration, of the copies, and of user_id.
+        let route = match route {
+            Err(fault) if !matches!(fault, Refusal::InvalidCarbonCopy { .. }) => return Err(fault),
+            route => route,
+        };
+        let wants_replies = self.check_reply_to(scan.reply_to)?;
+        let expiration = scan.expiration.map(expiration::parse).transpose()?;
+        let route = route?;
+        if let Some(claimed) = scan.user_id {
+            self.access.check_user_id(&self.node, claimed)?;
+        }
+        if let Some(door) = door {
+            let taken = door.publish(&self.node, &self.holder, publish)?;
+            return Ok(Prepared {
+                is_taken: taken,
+                ..Prepared::default()
+            });
+        }
+        Ok(Prepared {
+            persistent: scan.delivery_mode == Some(2),
+            priority: scan.priority,
+            expiration,
+            is_unsure: is_cut_off && !names_its_queue(publish, &route),
+            is_taken: route.has_replies(),
+            route,
+            escaped_key,
+            histories: self.routes.take_histories(),
+            properties: wants_replies.then(|| self.with_reply_name(properties)),
+            has_bcc: scan.has_headers && properties.header("BCC").is_some(),
+        })
+    }
+
+    /// Refuses a key that cannot be stored. Returns its escaped form, if that is what is stored.
+    #[inline]
+    fn check_key(&self, key: &[u8]) -> Result<Option<Box<str>>, Refusal> {
+        // Only the HTTP API can send a longer one.
+        if key.len() > SHORT_STRING_BYTES_MAX {
+            return Err(Refusal::NameTooLong {
+                what: "routing key".into(),
+            });
+        }
+        match self.node.escaped_key(key) {
+            Some(escaped) if escaped.len() > SHORT_STRING_BYTES_MAX => {
+                Err(Refusal::UpgradeUnfinished {
+                    what: format!("a binary routing key of {} bytes", key.len()).into(),
+                })
+            }
+            escaped => Ok(escaped.map(String::into_boxed_str)),
+        }
+    }
+
+    /// Refuses a request for direct replies from a channel that does not take them.
+    fn check_reply_to(&self, reply_to: Option<&[u8]>) -> Result<bool, Refusal> {
+        let wants_replies = reply_to == Some(REPLY_QUEUE.as_bytes());
+        if wants_replies && self.reply_consumer.is_none() {
+            return Err(Refusal::ReplyConsumerMissing);
+        }
+        Ok(wants_replies)
+    }
+
+    /// The property block with the name that replies are to be published to.
+    fn with_reply_name(&self, properties: Properties<'_>) -> Vec<u8> {
+        let builder = PropertiesBuilder::from(properties);
+        match &self.reply_consumer {
+            Some((_, name)) => builder.reply_to(name.as_str()).build(),
+            None => builder.build(),
+        }
+    }
+}
+
+/// Whether a publish is for one queue by name, and has found it: no declaration or binding can add another.
+fn names_its_queue(publish: &Publish<'_>, route: &Route) -> bool {
+    let properties = Properties::trusted(publish.properties);
+    let is_found = !route.is_empty() || route.has_replies();
+    publish.exchange.is_empty() && is_found && !has_carbon_copies(properties)
+}
+
+/// A publish that passed its checks.
+#[derive(Clone, Default)]
+pub(super) struct Prepared {
+    persistent: bool,
+    priority: Option<u8>,
+    expiration: Option<Millis>,
+    pub(super) route: Arc<Route>,
+    /// Recent-history exchanges on its way.
+    pub(super) histories: Vec<ExchangeName>,
+    /// The property block where the broker had to put in the name for direct replies.
+    pub(super) properties: Option<Vec<u8>>,
+    /// Whether there are blind copies, which no consumer may see.
+    has_bcc: bool,
+    /// Whether changes that the node has missed might route it otherwise.
+    pub(super) is_unsure: bool,
+    /// Whether it counts as routed without a queue: a direct reply, or a message that a control
+    /// exchange accepted.
+    pub(super) is_taken: bool,
+    /// The form in which the routing key is stored, if that is not the key itself.
+    escaped_key: Option<Box<str>>,
+}
+
+impl Prepared {
+    /// Forgets queues that were deleted since its route was found.
+    pub(super) fn forget_deleted(&mut self, node: &Node) {
+        let is_live = |queue: &&Arc<Queue>| node.queue(queue.id).is_some();
+        if self.route.queues().all(|queue| is_live(&queue)) {
+            return;
+        }
+        let live = Route::of(self.route.queues().filter(is_live).cloned());
+        let live = live
+            .with_delays_of(&self.route)
+            .with_replies_of(&self.route);
+        self.route = Arc::new(match self.route.exchange() {
+            Some(exchange) => live.through_exchange(exchange.clone()),
+            None => live,
+        });
+    }
+
+    /// One publish for each part of its route that does not have the message yet. One without a route stays whole, so
+    /// that it is returned.
+    pub(super) fn split(mut self, node: &Node, progress: &mut Progress) -> Vec<Self> {
+        let mut histories = std::mem::take(&mut self.histories);
+        if progress.in_histories {
+            histories.clear();
+        }
+        progress.in_histories |= !histories.is_empty() && !self.is_unsure;
+        let mut routes = self.route.parts(node, progress);
+        if self.route.is_empty() {
+            routes.push(self.route.clone());
+        } else if self.route.has_replies() && !progress.replied {
+            routes.push(Arc::new(Route::default().with_replies_of(&self.route)));
+            progress.replied = !self.is_unsure;
+        }
+        let parts = routes.into_iter().map(|route| Self {
+            route,
+            histories: std::mem::take(&mut histories),
+            ..self.clone()
+        });
+        parts.collect()
+    }
+
+    /// Whether a message of this size passes all its queues' gates without a check.
+    pub(super) fn is_free(&self, node: &Node, body_bytes: usize) -> bool {
+        self.route.is_free(node, body_bytes)
+    }
+
+    /// The memory that it keeps alive. A route counts unless it is that of the `previous` publish.
+    pub(super) fn heap_bytes(&self, previous: Option<&Self>) -> usize {
+        let is_shared = previous.is_some_and(|previous| Arc::ptr_eq(&previous.route, &self.route));
+        let route_bytes = match is_shared {
+            true => 0,
+            false => {
+                size_of::<Route>()
+                    + self.route.queues().count() * 2 * size_of::<u64>()
+                    + self.route.reply_bytes()
+            }
+        };
+        route_bytes
+            + size_of_val(&self.histories[..])
+            + self.escaped_key.as_deref().map_or(0, str::len)
+            + self.properties.as_ref().map_or(0, Vec::len)
+    }
+
+    /// The ids of the queues and stores that it goes to.
+    pub(super) fn targets(&self) -> Vec<QueueId> {
+        self.route.targets()
+    }
+
+    /// The message as it is stored.
+    pub(super) fn message<'a>(&'a self, publish: &Publish<'a>) -> NewMessage<'a> {
+        NewMessage {
+            exchange: publish.exchange,
+            routing_key: RoutingKey::with_escaped(publish.routing_key, self.escaped_key.as_deref()),
+            properties: self.properties.as_deref().unwrap_or(publish.properties),
+            body: publish.body,
+            dead_lettered: false,
+            has_bcc: self.has_bcc,
+            keys_replaced: false,
+        }
+    }
+
+    /// The group and its queues, if all that has to be done with the message is to stage it there.
+    pub(super) fn group_of_run(&self, node: &Node, body_bytes: usize) -> Option<(u32, &[u64])> {
+        let group = self.route.sole_group()?;
+        let is_plain =
+            body_bytes <= RUN_BODY_BYTES_MAX && !self.is_unsure && self.histories.is_empty();
+        (is_plain && self.route.is_free(node, body_bytes)).then_some(group)
+    }
+
+    /// What queues must know of the message when it is sent at `now`.
+    pub(super) fn meta(&self, now: Timestamp) -> EntryMeta {
+        EntryMeta {
+            persistent: self.persistent,
+            priority: self.priority,
+            published_at: now,
+            expires_at: self.expiration.map(|span| now + span),
+            delivery_count: 0,
+            acquired_count: 0,
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Publishes to queues that may block or refuse the message.
+
+use std::sync::Arc;
+
+use broker_core::channel::{ChannelMode, Verdict};
+use smallvec::SmallVec;
+
+use super::Channel;
+use super::prepare::Prepared;
+use super::publish::Publish;
+use crate::client::outbox::Outgoing;
+use crate::engine::route::Route;
+use crate::format::batch::NewMessage;
+use crate::format::message_view::MessageView;
+use crate::format::routing_key::RoutingKey;
+use crate::log::completion::{CommitReceipt, Origin};
+use crate::queue::Queue;
+use crate::queue::admission::{Admission, Load, tell_parked};
+use crate::queue::parked::{Parked, ParkedMessage};
+
+impl Channel {
+    /// Sends a publish of which a part may have to wait for its queue, or is refused.
+    #[cold]
+    pub(super) fn send_gated(
+        &mut self,
+        publish: &Publish<'_>,
+        prepared: &Prepared,
+        message: &NewMessage<'_>,
+        receipt: Option<&Arc<CommitReceipt>>,
+    ) {
+        let meta = prepared.meta(self.turn_time());
+        let (node, holder) = (&self.node, &self.holder);
+        node.flow.note_alarm(&holder.session);
+        let mut open: SmallVec<[Arc<Queue>; 4]> = SmallVec::new();
+        let mut closed: SmallVec<[(Arc<Queue>, u32); 4]> = SmallVec::new();
+        for queue in prepared.route.queues() {
+            let bytes = queue.logical_bytes(message.lengths());
+            let load = Load::of(bytes, message.blob_len() as u64);
+            match queue.gate.admit(node, queue, holder, load) {
+                Admission::In => open.push(queue.clone()),
+                Admission::Wait => closed.push((queue.clone(), bytes)),
+            }
+        }
+        let open = Route::of(open.into_iter());
+        let route = Arc::new(open.with_delays_of(&prepared.route));
+        let verdicts = route.verdicts() + closed.len() as u32;
+        let number = (self.mode == ChannelMode::Confirm).then(|| holder.number_publish(verdicts));
+        let origin = || Origin::publish(holder, number, receipt);
+        if !route.is_empty() {
+            holder.session.departed(u64::from(route.verdicts()));
+            route.send(node, &meta, message, &mut self.inline, origin);
+        }
+        if closed.is_empty() {
+            return self.end_full_turn();
+        }
+        // What is on its way to the same queues is ahead of what waits.
+        self.inline.end(node);
+        let mut waiting: Option<Arc<ParkedMessage>> = None;
+        let is_of_commit = receipt.is_some();
+        let may_wait = |queue: &Queue| is_of_commit || !holder.is_refused_by(queue.id);
+        for (queue, bytes) in closed {
+            if waiting.is_none() && may_wait(&queue) {
+                waiting = ParkedMessage::new(node, holder, meta, message, is_of_commit);
+            }
+            // One that found no room is refused by every queue that it waits for.
+            let message = waiting.clone().filter(|_| may_wait(&queue));
+            let Some(message) = message else {
+                self.confirms_due |= self.refuse(publish, &queue, origin());
+                continue;
+            };
+            let parked = Parked {
+                message,
+                bytes,
+                origin: origin(),
+                since: meta.published_at,
+                ticket: 0,
+            };
+            match queue.gate.park(node, &queue, holder, parked) {
+                None => queue.let_in(node),
+                Some(parked) => tell_parked(node, vec![parked], Verdict::Stored),
+            }
+        }
+    }
+
+    /// A message cannot wait for its queue.
+    fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, origin: Origin) -> bool {
+        let (node, holder) = (&self.node, &self.holder);
+        crate::stats::flow::count(&node.flow.tally.no_room, 1);
+        if publish.mandatory {
+            self.return_refused(publish, queue);
+        }
+        self.tell_rejected(origin);
+        if holder.publishes_plainly() {
+            holder.refused_plainly(node, queue);
+        }
+        self.mode == ChannelMode::Confirm
+    }
+
+    fn return_refused(&self, publish: &Publish<'_>, queue: &Queue) {
+        let owner = bytes::Bytes::copy_from_slice(publish.body);
+        let message = MessageView {
+            exchange: publish.exchange,
+            routing_key: RoutingKey::new(publish.routing_key),
+            properties: publish.properties,
+            body: &owner,
+            owner: &owner,
+        };
+        let queue = queue.name.as_str();
+        let outbox = &self.holder.session.options.outbox;
+        outbox.push(
+            self.holder.number,
+            &[Outgoing::ReturnFull { message, queue }],
+        );
+    }
+}

@@ -1,0 +1,94 @@
+//! Collects the publish counts of one turn, so that shared counters are updated once.
+
+use std::mem;
+use std::sync::Arc;
+
+use broker_core::channel::ChannelMode;
+
+use super::Channel;
+use super::publish::Publish;
+use crate::client::channel_state::Holder;
+use crate::engine::route::Route;
+use crate::stats::channel::SentCounts;
+
+/// Publishes of this turn that went the same way.
+#[derive(Default)]
+pub(crate) struct Sending {
+    route: Option<Arc<Route>>,
+    counts: SentCounts,
+}
+
+impl Sending {
+    pub(crate) fn published(&mut self, holder: &Holder, route: &Arc<Route>, counts: SentCounts) {
+        let goes_on = self
+            .route
+            .as_ref()
+            .is_some_and(|own| Arc::ptr_eq(own, route));
+        if !goes_on {
+            self.flush(holder);
+            self.route = Some(Arc::clone(route));
+        }
+        self.counts += counts;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.counts.published == 0
+    }
+
+    pub(crate) fn flush(&mut self, holder: &Holder) {
+        let counts = mem::take(&mut self.counts);
+        // What goes past all queues has no exchange.
+        let exchange = self.route.as_ref().and_then(|route| route.exchange());
+        if let (Some(route), Some(exchange), 1..) = (&self.route, exchange, counts.published) {
+            exchange.add(counts, route.copies());
+            let queues = route.queues().map(|queue| queue.id);
+            holder.traffic.sent.lock().add(exchange, counts, queues);
+        }
+    }
+}
+
+/// Whether a publish has found no queue, and what became of it then.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unroutable {
+    No,
+    Returned,
+    Dropped,
+}
+
+impl Channel {
+    /// Counts a publish for the channel and for its exchange.
+    #[inline(always)]
+    pub(super) fn count(&mut self, publish: &Publish<'_>, route: &Arc<Route>, taken: bool) {
+        self.holder.traffic.sizes.published(publish.body.len());
+        let unroutable = match (route.is_empty() && !taken, publish.mandatory) {
+            (false, _) => Unroutable::No,
+            (true, true) => Unroutable::Returned,
+            (true, false) => Unroutable::Dropped,
+        };
+        self.count_routed(route, 1, unroutable);
+    }
+
+    /// The same for so many, but for their sizes.
+    #[inline(always)]
+    pub(super) fn count_routed(
+        &mut self,
+        route: &Arc<Route>,
+        publishes: u64,
+        unroutable: Unroutable,
+    ) {
+        let all_if = |holds: bool| if holds { publishes } else { 0 };
+        let counts = SentCounts {
+            published: publishes,
+            to_confirm: all_if(self.mode == ChannelMode::Confirm),
+            returned: all_if(unroutable == Unroutable::Returned),
+            dropped: all_if(unroutable == Unroutable::Dropped),
+        };
+        let traffic = &self.holder.traffic;
+        traffic.publish.add(publishes);
+        if unroutable != Unroutable::No {
+            traffic.return_unroutable.add(counts.returned);
+            traffic.drop_unroutable.add(counts.dropped);
+        }
+        self.sending.published(&self.holder, route, counts);
+    }
+}
