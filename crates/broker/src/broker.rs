@@ -15,16 +15,17 @@ use crate::client::connection_state::{SessionOptions, SessionShared};
 use crate::client::outbox;
 use crate::engine::apply::QueueGroup;
 use crate::engine::metadata_machine::MetadataMachine;
-use crate::engine::{Node, deadlines, flow_monitor};
+use crate::engine::{deadlines, flow_monitor};
 use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::lifecycle::flush::StoreOwner;
+use crate::lifecycle::preload::Preloader;
 use crate::lifecycle::recovery;
 use crate::lifecycle::startup::Startup;
 use crate::log::completion::Origin;
 use crate::metadata::Waiting;
 use crate::options::BrokerOptions;
-use crate::queue::Lane;
 use crate::session::Session;
+use crate::session::node::{Node, WeakNode};
 use crate::stats::counters::MessageCounts;
 
 /// How often ends of messages are written that found no publish to ride along with.
@@ -51,8 +52,9 @@ const NODE: NodeId = NodeId(1);
 /// A running node. Cheap to clone.
 #[derive(Clone)]
 pub struct Broker {
-    node: Arc<Node>,
+    node: Node,
     commits: Arc<CommitShards>,
+    preloader: Arc<Preloader>,
 }
 
 impl Broker {
@@ -85,17 +87,17 @@ impl Broker {
         let node = &broker.node;
         if let Some(replication) = &node.replication {
             // Before the first confirm, so that no other history can replace this one afterwards.
-            replication.agree_on_cluster_id(node).await;
+            replication.agree_on_cluster_id().await;
             replication.await_groups().await;
             replication.has_started();
         }
-        node.warming.start(node).map_err(OpenError::Thread)?;
+        broker.preloader.start(node).map_err(OpenError::Thread)?;
         tokio::spawn(deadlines::run(
-            broker.node.timers.clone(),
-            broker.node.me.clone(),
+            node.timers.clone(),
+            node.weak_engine.clone(),
         ));
-        tokio::spawn(tick(broker.node.me.clone()));
-        tokio::spawn(flow_monitor::run(broker.node.me.clone()));
+        tokio::spawn(tick(node.downgrade()));
+        tokio::spawn(flow_monitor::run(node.weak_engine.clone()));
         Ok(broker)
     }
 
@@ -139,9 +141,9 @@ impl Broker {
             source,
         })?;
         let (storage, recovery) = crate::lifecycle::data_loss::open_storage(&options)?;
-        let node = Arc::new_cyclic(|me| Node::new(me.clone(), options, storage));
+        let node = Node::new(options.engine_options(), options.cluster, storage);
         let replayed = recovery::recover(&node, recovery)?;
-        let failing = node.me.clone();
+        let failing = node.weak_engine.clone();
         let on_stop = move |why: &str| {
             if let Some(node) = failing.upgrade() {
                 node.fail(why);
@@ -149,7 +151,7 @@ impl Broker {
         };
         // Confirms and deliveries leave from the thread that commits.
         let run_turn: RunTurn = |work| outbox::turn(work);
-        let commits = CommitShards::start(node.options.commit_threads, run_turn, on_stop)
+        let commits = CommitShards::start(options.commit_threads, run_turn, on_stop)
             .map_err(OpenError::Thread)?;
         let journal = node.storage.start(replayed, commits.clone())?;
         let refused = |waiting: usize, why: &str| {
@@ -160,7 +162,7 @@ impl Broker {
             );
         };
         if let Some(replication) = &node.replication {
-            replication.open(&node, &journal, &commits)?;
+            replication.open(&journal, &commits)?;
         }
         let metadata: Arc<dyn ReplicaGroup<Waiting>> =
             match node.replication.as_ref().and_then(|own| own.metadata()) {
@@ -168,7 +170,7 @@ impl Broker {
                 None => SoloGroup::open(
                     NODE,
                     METADATA_STREAM,
-                    Arc::new(MetadataMachine::new(node.me.clone())),
+                    Arc::new(MetadataMachine::new(&node)),
                     journal.clone(),
                     &commits,
                 ),
@@ -177,27 +179,30 @@ impl Broker {
             .open(Staging::new(metadata, move |batch, why| {
                 refused(batch.contexts.len(), why);
             }));
-        let stagings = (0..=node.options.groups).map(|number| {
+        let stagings = (0..=node.group_count).map(|number| {
             let replicated = node.replication.as_ref().and_then(|own| own.group(number));
             let group: Arc<dyn ReplicaGroup<Origin>> = match replicated {
                 Some(replicated) => replicated.clone(),
                 None => {
                     let stream = stream_of(number);
-                    let machine = Arc::new(QueueGroup::new(node.me.clone(), stream));
+                    let machine = Arc::new(QueueGroup::new(&node, stream));
                     SoloGroup::open(NODE, stream, machine, journal.clone(), &commits)
                 }
             };
-            crate::log::staging_of(&node.me, number, group)
+            node.staging_of(number, group)
         });
-        node.groups.open(stagings.collect(), |group| {
-            node.replicates(Lane::Group(group))
-        });
-        let owner = StoreOwner::new(node.me.clone(), commits.clone());
+        node.groups
+            .open(stagings.collect(), |group| node.replicates(group));
+        let owner = StoreOwner::new(node.downgrade(), commits.clone());
         node.storage.attach(Arc::new(owner))?;
-        Ok(Self { node, commits })
+        Ok(Self {
+            node,
+            commits,
+            preloader: Arc::default(),
+        })
     }
 
-    pub(crate) fn node(&self) -> &Arc<Node> {
+    pub(crate) fn node(&self) -> &Node {
         &self.node
     }
 
@@ -253,10 +258,7 @@ impl Broker {
         let opened = clock::now().0;
         let shared = Arc::new(SessionShared::new(id, options, opened, client, memory));
         self.node.sessions.insert(id, shared.clone());
-        if !shared.is_internal() {
-            self.node.traffic.connection_opened();
-            self.node.events.connection(&shared, true);
-        }
+        shared.record_open(&self.node.stats);
         Ok(Session::new(self.node.clone(), shared))
     }
 
@@ -281,7 +283,7 @@ impl Broker {
 
     /// Messages by what became of them.
     pub fn message_counts(&self) -> MessageCounts {
-        self.node.counters.counts()
+        self.node.stats.counters.counts()
     }
 
     /// No client gets anything more, since all connections are about to be closed.
@@ -307,18 +309,18 @@ impl Broker {
             // What was acknowledged last would come again. A task that broke off has been reported.
             let node = self.node.clone();
             let commit =
-                move || (1..=node.options.groups).for_each(|group| node.groups.await_ends(group));
+                move || (1..=node.group_count).for_each(|group| node.groups.await_ends(group));
             let _ = tokio::task::spawn_blocking(commit).await;
             replication.shutdown().await;
         }
         let broker = self.clone();
         let stopping = tokio::task::spawn_blocking(move || {
-            broker.node.warming.stop();
+            broker.preloader.stop();
             for queue in broker.node.all_queues() {
                 queue.take_mark_back(&broker.node);
             }
             broker.node.groups.flush();
-            broker.node.death_log.tell();
+            broker.node.stats.death_log.tell();
             let stopped = broker.node.storage.shutdown();
             broker.commits.shutdown();
             stopped
@@ -363,7 +365,7 @@ impl Broker {
 }
 
 /// Writes what found no ride, for as long as the node lives.
-async fn tick(node: std::sync::Weak<Node>) {
+async fn tick(node: WeakNode) {
     let mut turn: u32 = 0;
     let mut still: u32 = 0;
     loop {
@@ -378,16 +380,20 @@ async fn tick(node: std::sync::Weak<Node>) {
         };
         turn = turn.wrapping_add(ticks);
         if turn.is_multiple_of(SECOND_TICKS) {
-            node.tend_aftermath();
-            node.death_log.tell();
+            if let Some(replication) = &node.replication {
+                replication.tend_aftermath();
+            }
+            node.stats.death_log.tell();
         }
         let now = clock::now();
         if turn.is_multiple_of(LOOK_TICKS) {
-            node.disk_space.look(&node, now);
+            node.check_disk_space(now);
         }
         node.leftovers.sweep(&node, now);
-        if turn.is_multiple_of(LINKS_TICKS) {
-            node.tend_links();
+        if turn.is_multiple_of(LINKS_TICKS)
+            && let Some(replication) = &node.replication
+        {
+            replication.tend_links();
         }
     }
 }

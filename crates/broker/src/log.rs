@@ -6,23 +6,22 @@
 //! once there are many or the ticker calls: no client waits for them.
 
 pub(crate) mod completion;
+pub(crate) mod leadership;
 mod pending_removals;
 pub(crate) mod republish_progress;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use cluster::{BATCH_LARGE_BYTES, GroupStatus, ReplicaGroup, Staged, Staging};
+use cluster::{BATCH_LARGE_BYTES, GroupStatus, Staged, Staging};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
 use self::completion::Origin;
 use self::pending_removals::OpenEnds;
 use crate::client::channel_state::Holder;
-use crate::engine::{Node, complete};
 use crate::format::batch::{self, BATCH_VERSION, Command, Commands, EntryMeta, NewMessage};
 use crate::format::delivery_state::Counted;
 use crate::resources::write_backlog::Pressure;
@@ -157,30 +156,6 @@ pub(crate) struct Publications {
 /// goes the same way for its order.
 pub(crate) fn is_logged(group: u32, meta: &EntryMeta) -> bool {
     group != LOCAL_LANE || meta.persistent
-}
-
-/// The staging of a group, whose refused publishes are told as rejected.
-pub(crate) fn staging_of(
-    node: &Weak<Node>,
-    number: u32,
-    group: Arc<dyn ReplicaGroup<Origin>>,
-) -> Arc<Staging<Origin>> {
-    let refusing = node.clone();
-    Staging::new(group, move |batch, why| {
-        let waiting = completion::messages(&batch.contexts);
-        tracing::error!(
-            waiting,
-            why,
-            "failed to write a batch: its replica group rejected it"
-        );
-        if let Some(node) = refusing.upgrade() {
-            let bytes = crate::format::batch::message_bytes(&batch.payload);
-            node.pressure.remove(bytes);
-            node.groups
-                .forget_again(number, &batch.payload, &batch.contexts);
-            complete::tell(&node, &batch.contexts, |_| Verdict::Rejected);
-        }
-    })
 }
 
 impl Groups {

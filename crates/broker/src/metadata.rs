@@ -9,7 +9,7 @@ mod revision;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use broker_core::metadata::{Metadata, MetadataChange, Outcome};
 use broker_core::{Refusal, UserName, pattern, storable};
@@ -20,7 +20,6 @@ use tokio::sync::oneshot;
 
 use self::proposal::{Asking, Fate};
 use crate::base::error::OpenError;
-use crate::engine::Node;
 
 /// What became of a change, and the index of the entry that it was applied with; 0 when it was not.
 pub(crate) type Answered = (u64, Result<Outcome, Refusal>);
@@ -54,7 +53,6 @@ pub(crate) struct MetadataStore {
     staging: OnceLock<Arc<Staging<Waiting>>>,
     /// If there are other nodes.
     pub(crate) asking: Option<Arc<Asking>>,
-    node: Weak<Node>,
 }
 
 struct State {
@@ -81,7 +79,7 @@ struct Snapshot {
 const SNAPSHOT_FORMAT: u32 = 1;
 
 impl MetadataStore {
-    pub(crate) fn new(metadata: Metadata, node: Weak<Node>, asker: Option<u64>) -> Self {
+    pub(crate) fn new(metadata: Metadata, asker: Option<u64>) -> Self {
         pattern::on_step_limit(log_step_limit);
         let version = AtomicU64::new(metadata.version());
         Self {
@@ -93,7 +91,6 @@ impl MetadataStore {
             version,
             staging: OnceLock::new(),
             asking: asker.map(|node| Arc::new(Asking::new(node))),
-            node,
         }
     }
 
@@ -140,16 +137,16 @@ impl MetadataStore {
         })?
     }
 
-    /// Proposes a change; the answer comes when it is durable and applied.
-    pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<Answered> {
-        self.propose_as(change, None)
-    }
-
-    /// Proposes a change that `author` asked for.
-    pub(crate) fn propose_as(
+    /// Proposes a change that `author` asked for; the answer comes when it is durable and applied.
+    ///
+    /// `is_upgraded` returns whether all nodes read the newest form of a change, and `is_up_to_date`
+    /// whether this node is in contact with a majority. Each is called only if the change depends on it.
+    pub(crate) fn propose(
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
+        is_upgraded: impl FnOnce() -> bool,
+        is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<Answered> {
         let (answer, receiver) = oneshot::channel();
         if let Err(refusal) = storable::check_change(change) {
@@ -160,13 +157,11 @@ impl MetadataStore {
         let Some(staging) = self.staging.get() else {
             return receiver;
         };
-        let is_upgraded = || self.node.upgrade().is_some_and(|node| node.is_upgraded());
+
         let revision = revision::of(change, is_upgraded);
         match json::write_change(change, author, revision) {
             Ok(bytes) if let Some(asking) = &self.asking => {
-                if let Some(node) = self.node.upgrade() {
-                    asking.ask(&node, staging, (change, bytes), answer);
-                }
+                asking.ask(staging, (change, bytes), is_up_to_date(), answer);
             }
             Ok(bytes) => staging.stage(true, Some(Waiting::Here(answer)), |batch| {
                 batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
@@ -261,6 +256,19 @@ impl MetadataStore {
             }
         }
     }
+
+    /// The group did not confirm the commit of these changes. Those that this node asked its cluster
+    /// for are pursued further.
+    pub(crate) fn give_up(&self, waiting: &[Waiting]) {
+        let Some(asking) = &self.asking else {
+            return;
+        };
+        for waiting in waiting {
+            if let Waiting::Ticket(ticket) = waiting {
+                asking.tell(*ticket, Fate::GivenUp);
+            }
+        }
+    }
 }
 
 fn log_step_limit(text: &str, name: &str) {
@@ -321,7 +329,7 @@ mod tests {
         let change = format!(r#"{{"change":"set_global_parameter","name":"p","value":{value}}}"#);
         let mut entry = (change.len() as u32).to_le_bytes().to_vec();
         entry.extend_from_slice(change.as_bytes());
-        let store = MetadataStore::new(Metadata::default(), Weak::new(), None);
+        let store = MetadataStore::new(Metadata::default(), None);
         let mut failed = Vec::new();
         store.apply_entry(1, &entry, |_, outcome, _| failed.push(outcome.is_err()));
         assert_eq!(failed, [true]);

@@ -6,6 +6,7 @@ use broker_core::flow::Levers;
 use broker_core::metadata::{Defaults, Metadata};
 
 use crate::client::flow::FlowOptions;
+use crate::engine::EngineOptions;
 
 /// How a node runs. Sizes in bytes.
 #[derive(Clone, Debug)]
@@ -48,5 +49,16 @@ impl BrokerOptions {
 
     pub(crate) fn fresh_metadata(&self) -> Metadata {
         Metadata::new(self.defaults)
+    }
+
+    pub(crate) fn engine_options(&self) -> EngineOptions {
+        EngineOptions {
+            name: self.name.clone(),
+            data_dir: self.data_dir.clone(),
+            group_count: self.groups,
+            defaults: self.defaults,
+            flow: self.flow,
+            levers: self.levers.clone(),
+        }
     }
 }

@@ -8,6 +8,7 @@
 mod ack_timeout;
 pub(crate) mod admission;
 mod consumers;
+pub(crate) mod context;
 pub(crate) mod dead_letter;
 pub(crate) mod deliver;
 mod delivery_watermark;
@@ -20,7 +21,9 @@ mod leadership;
 mod log_throttle;
 mod memory_limit;
 pub(crate) mod parked;
+pub(crate) mod peer_events;
 mod persist;
+pub(crate) mod preload_progress;
 mod purge;
 pub(crate) mod remote_wait_list;
 pub(crate) mod resident;
@@ -43,6 +46,7 @@ use storage::{Location, Run, StoreId, Tier};
 
 use self::admission::{Gate, Load, QueueSize};
 use self::consumers::LazyClients;
+use self::context::QueueContext;
 use self::dead_letter::Departing;
 use self::delivery_watermark::Uncommitted;
 use self::lazy_load::{Cold, StateLock};
@@ -53,7 +57,6 @@ use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX}
 use crate::client::channel_state::Holder;
 use crate::client::trace::TraceCopy;
 use crate::client::unacked_quota::Counts;
-use crate::engine::Node;
 use crate::format::batch::Lengths;
 use crate::format::checkpoint::Ledger;
 use crate::format::message_ref::{Batch, Content};
@@ -69,10 +72,28 @@ pub(crate) use self::unreadable::Unreadable;
 pub(crate) enum Lane {
     /// Transient: effects at once, nothing is logged.
     Inline,
-    /// Local durable or replicated: commands go through this group first.
+    /// Durable on this node only: commands go through this group first.
     Group(u32),
+    /// Kept by the members of this replica group, which commands go through first.
+    Replicated(u32),
     /// It lives on another node, which this lane leads to.
     Away(u32),
+}
+
+impl Lane {
+    /// The group whose log has the queue's commands, replicated or not.
+    #[inline]
+    pub(crate) fn group(self) -> Option<u32> {
+        match self {
+            Self::Group(group) | Self::Replicated(group) => Some(group),
+            Self::Inline | Self::Away(_) => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_replicated(self) -> bool {
+        matches!(self, Self::Replicated(_))
+    }
 }
 
 /// A queue and its standing in the node.
@@ -233,37 +254,20 @@ impl Queue {
         }
     }
 
-    /// Deliveries of a channel of this node end one way or the other. Answers false when that has to wait for a leader.
-    pub(crate) fn settle(
-        self: &Arc<Self>,
-        node: &Node,
-        holder: HolderId,
-        entries: &[EntryId],
-        how: Settlement,
-        after: &mut After,
-    ) -> bool {
-        // During the roll call the machine may not know yet who holds them.
-        if node.is_away(self) || node.calls_roll(self.lane) {
-            return node.settle_away(self, holder, entries, how);
-        }
-        self.settle_here(node, holder, entries, how, after);
-        true
-    }
-
-    /// The same for any holder that the machine knows.
+    /// Ends deliveries of a channel that the machine knows, one way or the other.
     pub(crate) fn settle_here(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         holder: HolderId,
         entries: &[EntryId],
         how: Settlement,
         after: &mut After,
     ) {
-        self.act(node, after, |machine, now, effects| {
+        self.act(context, after, |machine, now, effects| {
             let held = machine.settle(now, holder, entries, how, effects);
             // The others were taken from a node that was out of reach, and their client does not know: it has done
             // the work. Only a replicated log gives numbers that are sure to mean the same messages still.
-            if (held as usize) < entries.len() && node.replicates(self.lane) {
+            if (held as usize) < entries.len() && self.lane.is_replicated() {
                 machine.settled_before(now, entries, how, effects);
             }
         });
@@ -272,12 +276,12 @@ impl Queue {
     /// Clients settled these under an earlier leader, which may not have lived to log it.
     pub(crate) fn settled_before(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         entries: &[EntryId],
         how: Settlement,
         after: &mut After,
     ) {
-        self.act(node, after, |machine, now, effects| {
+        self.act(context, after, |machine, now, effects| {
             machine.settled_before(now, entries, how, effects);
         });
     }
@@ -285,12 +289,12 @@ impl Queue {
     /// Runs one call of the machine, its effects, and a dispatch.
     fn act(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         after: &mut After,
         call: impl FnOnce(&mut QueueMachine<Content>, Timestamp, &mut Effects<Content>),
     ) {
         // What a follower decided would be one rule too many: the leader's log says what happens.
-        if !node.leads(self.lane) {
+        if !context.leads(self.lane) {
             return;
         }
         let now = clock::now();
@@ -298,10 +302,10 @@ impl Queue {
         if state.deleted {
             return;
         }
-        self.suspend_if_unsure(node, &mut state);
+        self.suspend_if_unsure(context, &mut state);
         let (machine, effects) = state.machine_and_effects();
         call(machine, now, effects);
-        self.run(node, now, &mut state, after);
+        self.run(context, now, &mut state, after);
     }
 
     /// The queue was declared again or asked for a message: it is in use. Answers whether it stays.
@@ -311,24 +315,12 @@ impl Queue {
         !state.is_ending(now)
     }
 
-    /// Arguments or policies say something else.
-    pub(crate) fn reconfigure(self: &Arc<Self>, node: &Node, settings: &QueueSettings) {
-        self.gate.reconfigure(node, self, settings);
-        node.note_limits(self);
-        // A follower as well: it stamps messages by them, and may come to lead.
-        self.set_rules(settings);
-        self.enforce_rules(node);
-        self.let_in(node);
-    }
-
     /// What its settings have no room for leaves, and deadlines begin to count. A node that starts does so afterwards.
-    pub(crate) fn enforce_rules(self: &Arc<Self>, node: &Node) {
-        if node.is_starting() {
+    pub(crate) fn enforce_rules(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
+        if context.is_starting() {
             return;
         }
-        let mut after = After::default();
-        self.act(node, &mut after, QueueMachine::enforce_rules);
-        node.carry_out(self, after);
+        self.act(context, after, QueueMachine::enforce_rules);
     }
 
     /// Messages that come from here on are taken in under these settings.
@@ -337,17 +329,16 @@ impl Queue {
     }
 
     /// Nobody is late, and no queue unused, because somebody has set the clock.
-    pub(crate) fn clock_was_set(self: &Arc<Self>, node: &Node) {
+    pub(crate) fn clock_was_set(self: &Arc<Self>, context: &QueueContext) {
         let mut state = self.state.lock_cold();
         state.machine.clock_was_set(clock::now());
-        self.schedule(node, &mut state);
+        self.schedule(context, &mut state);
     }
 
     /// A deadline of the queue has come.
-    pub(crate) fn on_deadline(self: &Arc<Self>, node: &Node) {
-        let mut after = After::default();
+    pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
         self.state.lock().deadline = None;
-        self.act(node, &mut after, |machine, now, effects| {
+        self.act(context, after, |machine, now, effects| {
             // Bounded work a call: once more while something is due.
             while machine.next_deadline().is_some_and(|at| at <= now) {
                 machine.on_deadline(now, effects);
@@ -356,13 +347,12 @@ impl Queue {
                 }
             }
         });
-        node.carry_out(self, after);
     }
 
     /// Dispatches while there is credit, and carries out what the machine wants.
     fn run(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
         after: &mut After,
@@ -373,14 +363,14 @@ impl Queue {
                 messages: DISPATCH_SLICE as u32,
                 bytes: DISPATCH_SLICE_BYTES as u64,
             };
-            let end = self.dispatch(node, now, state, &mut budget, after);
-            let unreadable = self.perform(node, state, after);
-            self.set_aside(node, state, now, &unreadable);
-            self.tell_gone(node, state);
+            let end = self.dispatch(context, now, state, &mut budget, after);
+            let unreadable = self.perform(context, state, after);
+            self.set_aside(context, state, now, &unreadable);
+            self.tell_gone(context, state);
             set_aside += unreadable.len();
             if set_aside >= DISPATCH_SLICE {
                 // The lock is not held for all of a disk that cannot be read.
-                self.go_on_soon(node, state, now);
+                self.go_on_soon(context, state, now);
                 break;
             }
             if end != DispatchEnd::Budget && unreadable.is_empty() {
@@ -388,15 +378,23 @@ impl Queue {
             }
         }
         state.give_room_back();
-        self.schedule(node, state);
-        after.room |= self.tell_size(node, now, state);
+        self.schedule(context, state);
+        after.room |= self.tell_size(context, now, state);
     }
 
     /// Tells the memory tree and the gate what the queue holds now. Answers whether somebody who waits
     /// may be let in.
-    pub(crate) fn tell_size(&self, node: &Node, now: Timestamp, state: &mut QueueState) -> bool {
-        if !state.has_news {
-            state.has_news = node.note_news(self.id);
+    pub(crate) fn tell_size(
+        &self,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+    ) -> bool {
+        if !state.has_news
+            && let Some(peers) = context.peers()
+        {
+            peers.note_news(self.id);
+            state.has_news = true;
         }
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
@@ -409,24 +407,24 @@ impl Queue {
             counts: &counts,
             resident_bytes: state.memory.resident_bytes(),
         };
-        self.gate.size_changed(node, self, now, size, arrived)
+        self.gate.size_changed(context, self, now, size, arrived)
     }
 
-    fn schedule(self: &Arc<Self>, node: &Node, state: &mut QueueState) {
+    fn schedule(self: &Arc<Self>, context: &QueueContext, state: &mut QueueState) {
         let Some(next) = state.machine.next_deadline() else {
             return;
         };
         if state.deadline.is_none_or(|at| next < at) {
             state.deadline = Some(next);
-            node.timers.schedule(next, self.id);
+            context.timers.schedule(next, self.id);
         }
     }
 
     /// Dispatches again after a moment in which others can have the lock.
-    fn go_on_soon(&self, node: &Node, state: &mut QueueState, now: Timestamp) {
+    fn go_on_soon(&self, context: &QueueContext, state: &mut QueueState, now: Timestamp) {
         let soon = now + MOMENT;
         state.deadline = Some(soon);
-        node.timers.schedule(soon, self.id);
+        context.timers.schedule(soon, self.id);
     }
 }
 

@@ -1,9 +1,9 @@
-//! This node among the others of its cluster: the replica groups it has a part in, who leads them, and
-//! what it keeps on disk for them.
+//! Everything that exists only in a cluster: the replica groups of this node, its links to the other
+//! nodes, and the protocols between them.
 //!
-//! A node without a cluster has none of this. What crosses a link is in `wire`; how clients of this
-//! node reach queues that are led elsewhere is in `calls` and `attachment`, and the other side of it in
-//! `inward`.
+//! [`Replication`] owns the engine and implements the two traits through which the layers below reach
+//! it (`hooks`). `protocol` defines the messages between nodes, `rpc` sends them and `inbound` receives
+//! them. `proxy` connects clients to queues that another node leads.
 
 mod backup;
 mod early_batches;
@@ -11,50 +11,58 @@ pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub(crate) mod gossip;
+mod hooks;
 mod inbound;
 mod journal;
 mod lease;
 pub(crate) mod membership;
-mod options;
+pub(crate) mod metadata_group;
+pub(crate) mod options;
 pub(crate) mod peer_query;
 pub(crate) mod protocol;
 mod protocol_convert;
 mod protocol_key;
 mod protocol_validate;
 pub(crate) mod proxy;
+pub(crate) mod queue_group;
 pub(crate) mod rpc;
 mod snapshot;
 mod start;
 mod tick;
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
-use broker_core::queue::ConsumerId;
 use cluster::{Links, NodeId, NodeIdentity, RaftGroup, ReplayedLog};
 use parking_lot::Mutex;
-use storage::{StoreId, StreamId};
+use storage::{Storage, StoreId, StreamId};
 use tokio::time::Instant;
 
 use self::early_batches::Early;
-use self::failover::{cleanup, fencing, resync, settle_replay};
+use self::failover::{cleanup, resync, settle_replay};
+use self::gossip::tenant_usage::Elsewhere;
 use self::gossip::{alarms, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
 use self::membership::{address_book, group_size, nodes, rebalance};
+use self::metadata_group::ReplicatedMetadata;
 use self::proxy::settle::Unsent;
 use self::proxy::{publish, registry, server};
-use crate::engine::Node;
-use crate::engine::apply::QueueGroup;
-use crate::engine::metadata_machine::MetadataMachine;
+use self::queue_group::ReplicatedGroup;
+use crate::engine::hooks::ClusterLink;
+use crate::engine::{Engine, EngineOptions};
 use crate::format::checkpoint::Checkpoint;
-use crate::log::LOCAL_LANE;
-use crate::queue::Lane;
 
 pub use self::options::{ClusterMember, ClusterOptions, NODES_MAX};
 
+/// A node's part in its cluster.
+///
+/// It dereferences to its [`Engine`], so the queues and the shared services can be used directly.
 pub(crate) struct Replication {
+    /// First, so that the storage has stopped before the rest is dropped.
+    pub(crate) engine: Arc<Engine>,
+    weak_self: Weak<Self>,
     pub(crate) links: Arc<Links>,
     pub(crate) options: ClusterOptions,
     /// Logs between their replay and the opening of their groups.
@@ -64,10 +72,10 @@ pub(crate) struct Replication {
     early: Mutex<Early>,
     /// The groups are being shut down: nobody waits for them any more.
     is_ending: AtomicBool,
-    /// See `Node::is_starting`.
-    is_starting: AtomicBool,
-    metadata: OnceLock<Arc<RaftGroup<MetadataMachine>>>,
-    groups: OnceLock<Vec<Arc<RaftGroup<QueueGroup>>>>,
+
+    metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
+    queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
+    pub(crate) elsewhere: Elsewhere,
     pub(crate) attachments: registry::Attachments,
     calls: rpc::Calls,
     /// With the version of the metadata that they are of.
@@ -78,7 +86,7 @@ pub(crate) struct Replication {
     published: publish::Published,
     balance: rebalance::Balance,
     settled: settle_replay::Settled,
-    withheld: fencing::Withheld,
+
     told: queue_depth::Told,
     known: barrier::Known,
     leases: grant::Leases,
@@ -96,13 +104,40 @@ pub(crate) struct Replication {
     tenants_told: Mutex<Option<Instant>>,
 }
 
+impl Deref for Replication {
+    type Target = Engine;
+
+    #[inline(always)]
+    fn deref(&self) -> &Engine {
+        &self.engine
+    }
+}
+
 impl Replication {
-    /// To be called within a runtime.
-    pub(crate) fn new(options: ClusterOptions, data_dir: &Path) -> Self {
+    /// Makes a cluster member with its engine. To be called within a runtime.
+    pub(crate) fn new(
+        options: ClusterOptions,
+        engine: EngineOptions,
+        storage: Storage,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|weak_self: &Weak<Self>| {
+            let link = ClusterLink {
+                node: options.node,
+                hooks: weak_self.clone(),
+                peers: weak_self.clone(),
+            };
+            let engine = Engine::new(engine, storage, Some(link));
+            Self::with_engine(options, engine, weak_self.clone())
+        })
+    }
+
+    fn with_engine(options: ClusterOptions, engine: Arc<Engine>, weak_self: Weak<Self>) -> Self {
         let nodes = nodes::Nodes::of(&options.members, options.alone);
         Self {
             nodes,
-            address_book: address_book::AddressBook::load(data_dir),
+            address_book: address_book::AddressBook::load(&engine.data_dir),
+            engine,
+            weak_self,
             identity: OnceLock::new(),
             informant: OnceLock::new(),
             tenants_told: Mutex::default(),
@@ -112,9 +147,10 @@ impl Replication {
             unclaimed: Mutex::default(),
             early: Mutex::default(),
             is_ending: AtomicBool::new(false),
-            is_starting: AtomicBool::new(true),
-            metadata: OnceLock::new(),
-            groups: OnceLock::new(),
+
+            metadata_group: OnceLock::new(),
+            queue_groups: OnceLock::new(),
+            elsewhere: Elsewhere::default(),
             attachments: registry::Attachments::default(),
             calls: rpc::Calls::default(),
             demands: Mutex::default(),
@@ -124,7 +160,7 @@ impl Replication {
             published: publish::Published::default(),
             balance: rebalance::Balance::default(),
             settled: settle_replay::Settled::default(),
-            withheld: fencing::Withheld::default(),
+
             told: queue_depth::Told::default(),
             known: barrier::Known::default(),
             leases: grant::Leases::default(),
@@ -138,10 +174,6 @@ impl Replication {
 
     pub(crate) fn me(&self) -> NodeId {
         self.links.node()
-    }
-
-    pub(crate) fn core_node(&self) -> broker_core::metadata::NodeId {
-        broker_core::metadata::NodeId(self.options.node)
     }
 
     /// What operators call a node.
@@ -175,17 +207,17 @@ impl Replication {
             .collect()
     }
 
-    pub(crate) fn metadata(&self) -> Option<&Arc<RaftGroup<MetadataMachine>>> {
-        self.metadata.get()
+    pub(crate) fn metadata(&self) -> Option<&Arc<RaftGroup<ReplicatedMetadata>>> {
+        self.metadata_group.get()
     }
 
     /// The replica group with this number, from 1.
-    pub(crate) fn group(&self, group: u32) -> Option<&Arc<RaftGroup<QueueGroup>>> {
-        self.groups.get()?.get(group.checked_sub(1)? as usize)
+    pub(crate) fn group(&self, group: u32) -> Option<&Arc<RaftGroup<ReplicatedGroup>>> {
+        self.queue_groups.get()?.get(group.checked_sub(1)? as usize)
     }
 
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<QueueGroup>>> {
-        self.groups.get().into_iter().flatten()
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<ReplicatedGroup>>> {
+        self.queue_groups.get().into_iter().flatten()
     }
 
     /// Ends the groups on this node.
@@ -198,67 +230,16 @@ impl Replication {
             metadata.shutdown().await;
         }
     }
-}
-
-impl Node {
-    /// Whether this node decides what happens in a queue of this lane.
-    pub(crate) fn leads(&self, lane: Lane) -> bool {
-        match (&self.replication, lane) {
-            (Some(replication), Lane::Group(group)) if group != LOCAL_LANE => replication
-                .group(group)
-                .is_some_and(|group| group.is_leading()),
-            (_, Lane::Away(_)) => false,
-            _ => true,
-        }
-    }
-
-    /// Whether the log of the metadata is still being applied again. What they say meanwhile is of the past: a dead letter
-    /// would not find a binding that was made long ago. So nothing is decided by them. Never so without other nodes.
-    pub(crate) fn is_starting(&self) -> bool {
-        self.replication
-            .as_ref()
-            .is_some_and(|own| own.is_starting.load(Ordering::Acquire))
-    }
-
-    /// Whether queues of this lane are kept by the log of a replica group.
-    pub(crate) fn replicates(&self, lane: Lane) -> bool {
-        self.replication.is_some() && matches!(lane, Lane::Group(group) if group != LOCAL_LANE)
-    }
 
     /// Whether it is another node of the cluster, and cannot be reached.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
-        let replication = self.replication.as_ref();
-        replication.is_some_and(|own| node.0 != 0 && own.me() != node && !own.links.is_up(node))
-    }
-
-    /// This node's number for the rules; 0 where there is one node only.
-    pub(crate) fn core_node(&self) -> broker_core::metadata::NodeId {
-        self.replication
-            .as_ref()
-            .map_or_else(Default::default, Replication::core_node)
-    }
-
-    /// Silences a consumer, wherever its queue is led.
-    pub(crate) fn pause(
-        &self,
-        queue: &crate::queue::Queue,
-        consumer: ConsumerId,
-        pause: broker_core::queue::Pause,
-    ) {
-        self.note_pause(consumer, pause, true);
-        match self.is_away(queue) {
-            true => self.pause_away(queue, consumer, pause),
-            false => queue.pause(consumer, pause),
-        }
+        node.0 != 0 && self.me() != node && !self.links.is_up(node)
     }
 
     /// The other nodes of the cluster.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
-        let Some(replication) = &self.replication else {
-            return Vec::new();
-        };
-        let mut others = replication.nodes.numbers();
-        others.retain(|node| *node != replication.me());
+        let mut others = self.nodes.numbers();
+        others.retain(|node| *node != self.me());
         others
     }
 }

@@ -5,6 +5,8 @@ pub(crate) mod channel;
 mod control_exchange;
 pub(crate) mod incoming_body;
 pub(crate) mod limits;
+pub(crate) mod node;
+mod queue_access;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,22 +19,22 @@ use broker_core::queue::{HolderId, ReturnCause};
 use broker_core::{Refusal, UserName, VhostName};
 
 use self::channel::Channel;
+use self::node::Node;
 use crate::client::channel_state::Holder;
 use crate::client::connection_state::{SessionOptions, SessionShared};
 use crate::client::signals::Signal;
-use crate::engine::Node;
 
 /// Longest wait of an answer for what was published before it.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A client's session. Its owner must call [`Session::close`] when the connection ends.
 pub struct Session {
-    node: Arc<Node>,
+    node: Node,
     shared: Arc<SessionShared>,
 }
 
 impl Session {
-    pub(crate) fn new(node: Arc<Node>, shared: Arc<SessionShared>) -> Self {
+    pub(crate) fn new(node: Node, shared: Arc<SessionShared>) -> Self {
         Self { node, shared }
     }
 
@@ -71,7 +73,7 @@ impl Session {
         drop(channels);
         self.node.count_in_hand(&holder);
         if !self.shared.is_internal() {
-            self.node.traffic.channel_opened();
+            self.node.stats.traffic.channel_opened();
         }
         Ok(Channel::new(self.node.clone(), holder))
     }
@@ -87,7 +89,7 @@ impl Session {
 
     /// The writer tells that the outbox fell under half of its mark.
     pub fn drained(&self) {
-        self.shared.resume_waiting(&self.node);
+        self.node.resume_waiting(&self.shared);
     }
 
     /// Returns when everything published before is in its queues, so that an answer stands for it. Nobody
@@ -183,7 +185,7 @@ impl Session {
         let holders = std::mem::take(&mut *self.shared.channels.lock());
         for holder in holders {
             self.node.detach(&holder, ReturnCause::ConnectionLost).await;
-            self.node.traffic.channel_closed(&holder);
+            holder.record_close(&self.node.stats);
         }
         if self.shared.owns_exclusive.swap(false, Ordering::AcqRel) {
             self.node.end_connection(self.shared.id).await;

@@ -9,7 +9,6 @@
 //! round trips; the files are copied afterwards, while the nodes serve.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,9 +18,9 @@ use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::engine::Node;
 use crate::engine::backup_source::{Reply, Step};
 use crate::format::backup_archive::{self, Description};
+use crate::session::node::Node;
 
 /// How long a backup that leaves nodes out waits for the others to elect leaders.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -57,7 +56,7 @@ pub enum BackupError {
 
 /// A backup in progress. Dropping it releases the captured files on all nodes.
 pub struct Backup {
-    node: Arc<Node>,
+    node: Node,
     id: u64,
     /// The nodes whose files have not all been read, the current one first.
     remaining: VecDeque<u64>,
@@ -97,7 +96,7 @@ impl Broker {
         };
         let head = description.to_entry();
         let mut backup = Backup {
-            node: Arc::clone(node),
+            node: node.clone(),
             id: rand::random(),
             remaining: nodes.into(),
             total_bytes: (head.len() + backup_archive::END.len()) as u64,
@@ -183,17 +182,19 @@ impl Drop for Backup {
             return;
         };
         for number in self.remaining.drain(..) {
-            let (node, id) = (Arc::clone(&self.node), self.id);
+            let (node, id) = (self.node.clone(), self.id);
             // A node that misses this gives up by itself.
             runtime.spawn(async move { run_step(&node, number, id, Step::Cancel).await.is_ok() });
         }
     }
 }
 
-async fn run_step(node: &Arc<Node>, on: u64, id: u64, step: Step) -> Result<Reply, BackupError> {
-    let reply = match on == node.core_node().0 {
-        true => node.backup.run(node, id, step).await,
-        false => node.backup_step_on(NodeId(on), id, step).await,
+async fn run_step(node: &Node, on: u64, id: u64, step: Step) -> Result<Reply, BackupError> {
+    let reply = match &node.replication {
+        Some(replication) if on != node.core_node().0 => {
+            replication.backup_step_on(NodeId(on), id, step).await
+        }
+        _ => node.backup.run(&node.engine, id, step).await,
     };
     reply.map_err(|why| {
         let node = match on {

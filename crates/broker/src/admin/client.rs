@@ -1,8 +1,8 @@
 //! Connections and channels, for listings.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use amqp::Table;
@@ -15,16 +15,17 @@ use crate::client::channel_state::Holder;
 use crate::client::connection_state::{SessionShared, TlsDetails};
 use crate::client::outbox::Sent;
 use crate::client::signals::Signal;
+use crate::engine::Engine;
 use crate::stats::channel::SentView;
 use crate::stats::traffic::TrafficCounts;
 
 /// An open connection.
 #[derive(Clone)]
-pub struct ConnectionView(Arc<SessionShared>);
+pub struct ConnectionView(Arc<SessionShared>, Weak<Engine>);
 
 impl ConnectionView {
-    pub(super) fn new(session: Arc<SessionShared>) -> Self {
-        Self(session)
+    pub(super) fn new(engine: &Engine, session: Arc<SessionShared>) -> Self {
+        Self(session, engine.weak_engine.clone())
     }
 
     /// Its number, unique while the node runs.
@@ -147,19 +148,18 @@ impl ConnectionView {
             .channels
             .lock()
             .iter()
-            .cloned()
-            .map(ChannelView)
+            .map(|holder| ChannelView(holder.clone(), self.1.clone()))
             .collect()
     }
 }
 
 /// An open channel.
 #[derive(Clone)]
-pub struct ChannelView(Arc<Holder>);
+pub struct ChannelView(Arc<Holder>, Weak<Engine>);
 
 impl ChannelView {
-    pub(super) fn new(holder: Arc<Holder>) -> Self {
-        Self(holder)
+    pub(super) fn new(engine: &Engine, holder: Arc<Holder>) -> Self {
+        Self(holder, engine.weak_engine.clone())
     }
 
     /// Number on its connection.
@@ -175,7 +175,7 @@ impl ChannelView {
 
     /// Its connection.
     pub fn connection(&self) -> ConnectionView {
-        ConnectionView(self.0.session.clone())
+        ConnectionView(self.0.session.clone(), self.1.clone())
     }
 
     /// Deliveries that wait for an ack.
@@ -235,7 +235,7 @@ impl ChannelView {
 
     /// What makes its publisher wait; `None` when nothing does.
     pub fn hold(&self) -> Option<HoldView> {
-        HoldView::of(&self.0)
+        HoldView::of(&*self.1.upgrade()?, &self.0)
     }
 
     pub(super) fn holder(&self) -> &Holder {
@@ -256,7 +256,7 @@ impl Broker {
         let mut connections: Vec<_> = sessions
             .iter()
             .filter(|session| !session.is_internal())
-            .map(|session| ConnectionView::new(session.value().clone()))
+            .map(|session| ConnectionView::new(self.node(), session.value().clone()))
             .collect();
         connections.sort_unstable_by_key(ConnectionView::id);
         connections
@@ -265,7 +265,7 @@ impl Broker {
     /// A connection, if it is open.
     pub fn connection(&self, id: ConnectionId) -> Option<ConnectionView> {
         let session = self.node().sessions.get(&id)?.value().clone();
-        Some(ConnectionView::new(session))
+        Some(ConnectionView::new(self.node(), session))
     }
 
     /// Closes connections. Done when their clients have been told, or do not read for a second.
@@ -288,10 +288,7 @@ impl Broker {
     fn end_connection(&self, id: ConnectionId, refusal: &Refusal) -> Option<Arc<SessionShared>> {
         // Gone from the listings at once: tools close connections and then wait for new ones.
         let (_, session) = self.node().sessions.remove(&id)?;
-        if !session.is_internal() {
-            self.node().traffic.connection_closed(&session);
-            self.node().events.connection(&session, false);
-        }
+        session.record_close(&self.node().stats);
         let refusal = refusal.clone();
         session.signals.send(Signal::CloseConnection { refusal });
         Some(session)

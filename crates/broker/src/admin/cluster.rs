@@ -5,7 +5,6 @@ use broker_core::settings::QueueKind;
 use cluster::{GroupStatus, NodeId, Role};
 
 use crate::broker::Broker;
-use crate::queue::Lane;
 use crate::replication::rpc::Place;
 
 /// A node of the cluster.
@@ -117,7 +116,7 @@ impl Broker {
 
     /// The replica group of a queue; `None` for one that is not replicated.
     pub fn group_of(&self, queue: QueueId) -> Option<GroupView> {
-        let Lane::Group(number) = self.node().queue(queue)?.lane else {
+        let Some(number) = self.node().queue(queue)?.lane.group() else {
             return None;
         };
         let group = self.node().replication.as_ref()?.group(number)?;
@@ -150,8 +149,8 @@ impl Broker {
         let Some(replication) = &self.node().replication else {
             return;
         };
-        for node in self.node().other_nodes() {
-            self.node().ask_to_rebalance(node);
+        for node in replication.other_nodes() {
+            replication.ask_to_rebalance(node);
         }
         replication.balance_now();
     }
@@ -170,7 +169,7 @@ impl Broker {
     /// The other node that decides in the queue, if one does.
     pub fn decided_at(&self, queue: QueueId) -> Option<u64> {
         let queue = self.node().queue(queue)?;
-        match self.node().place(&queue) {
+        match self.node().replication.as_ref()?.place(&queue) {
             Place::At(node) => Some(node.0),
             Place::Here | Place::Nowhere => None,
         }

@@ -12,7 +12,10 @@ use rustc_hash::FxHashMap;
 use super::client::ChannelView;
 use crate::broker::Broker;
 use crate::client::channel_state::Holder;
+use crate::engine::Engine;
 use crate::queue::{Queue, QueueState};
+use crate::replication::Replication;
+use crate::replication::proxy::consumer::AttachedConsumer;
 
 /// A consumer whose client is connected to this node.
 #[derive(Clone)]
@@ -60,10 +63,19 @@ pub struct ConsumerSight {
 }
 
 impl ConsumerInfo {
-    pub(crate) fn new(consumer: &Consumer, holder: &Arc<Holder>, arguments: Table) -> Self {
+    fn attached(engine: &Engine, own: AttachedConsumer) -> Self {
+        Self::new(engine, &own.consumer, &own.holder, own.arguments)
+    }
+
+    pub(crate) fn new(
+        engine: &Engine,
+        consumer: &Consumer,
+        holder: &Arc<Holder>,
+        arguments: Table,
+    ) -> Self {
         Self {
             tag: consumer.tag.clone(),
-            channel: ChannelView::new(holder.clone()),
+            channel: ChannelView::new(engine, holder.clone()),
             prefetch: consumer.prefetch,
             priority: consumer.priority,
             exclusive: consumer.exclusive,
@@ -73,9 +85,9 @@ impl ConsumerInfo {
         }
     }
 
-    fn of(state: &QueueState, consumer: &Consumer, holder: &Arc<Holder>) -> Self {
+    fn of(engine: &Engine, state: &QueueState, consumer: &Consumer, holder: &Arc<Holder>) -> Self {
         let arguments = state.clients.arguments.get(&consumer.id).cloned();
-        Self::new(consumer, holder, arguments.unwrap_or_default())
+        Self::new(engine, consumer, holder, arguments.unwrap_or_default())
     }
 }
 
@@ -96,23 +108,24 @@ impl Broker {
         let mut seen = Vec::new();
         for record in records {
             if let Some(queue) = self.node().queue(record.id) {
-                seen.extend(decided_here(&queue, record));
+                seen.extend(decided_here(self.node(), &queue, record));
             }
         }
         // In a cluster a queue does not keep the consumers' arguments when its leader changes.
-        let mut attached = self.node().attached();
+        let replication = self.node().replication.as_deref();
+        let mut attached = replication.map(Replication::attached).unwrap_or_default();
         for sight in &mut seen {
-            if let Some((_, info)) = attached.remove(&sight.id) {
-                sight.info = Some(info);
+            if let Some(own) = attached.remove(&sight.id) {
+                sight.info = Some(ConsumerInfo::attached(self.node(), own));
             }
         }
         let by_id: FxHashMap<QueueId, &Arc<QueueRecord>> =
             records.iter().map(|record| (record.id, record)).collect();
-        let elsewhere = attached.into_iter().filter_map(|(id, (queue, info))| {
+        let elsewhere = attached.into_iter().filter_map(|(id, own)| {
             Some(ConsumerSight {
                 id,
-                queue: (*by_id.get(&queue)?).clone(),
-                info: Some(info),
+                queue: (*by_id.get(&own.queue)?).clone(),
+                info: Some(ConsumerInfo::attached(self.node(), own)),
                 standing: None,
             })
         });
@@ -121,7 +134,7 @@ impl Broker {
     }
 }
 
-fn decided_here(queue: &Queue, record: &Arc<QueueRecord>) -> Vec<ConsumerSight> {
+fn decided_here(engine: &Engine, queue: &Queue, record: &Arc<QueueRecord>) -> Vec<ConsumerSight> {
     queue.with_state(|state| {
         let views = state.machine.consumers();
         let seen = views.filter_map(|view| {
@@ -130,7 +143,7 @@ fn decided_here(queue: &Queue, record: &Arc<QueueRecord>) -> Vec<ConsumerSight> 
             Some(ConsumerSight {
                 id: view.consumer.id.0,
                 queue: record.clone(),
-                info: is_own.then(|| ConsumerInfo::of(state, view.consumer, holder)),
+                info: is_own.then(|| ConsumerInfo::of(engine, state, view.consumer, holder)),
                 standing: Some(ConsumerStanding::of(&view, holder)),
             })
         });

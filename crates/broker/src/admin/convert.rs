@@ -21,10 +21,10 @@ use storage::{Storage, StorageError, StreamId};
 
 use crate::base::error::OpenError;
 use crate::broker::Broker;
-use crate::engine::Node;
 use crate::format::ids::{METADATA_STREAM, control_store, stream_of};
 use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
+use crate::session::node::Node;
 
 /// Opening and closing can write records, such as delivery watermarks, which take another pass.
 const FLUSH_PASSES_MAX: usize = 5;
@@ -127,7 +127,7 @@ async fn replayed_files_flushed(node: &Node) -> Result<(), ConvertError> {
 fn last_indexes(node: &Node) -> Result<Vec<(StreamId, u64)>, ConvertError> {
     let metadata = node.metadata.checkpoint(&mut Vec::new());
     let metadata = metadata.map(|index| (METADATA_STREAM, index));
-    let groups = (1..=node.options.groups)
+    let groups = (1..=node.group_count)
         .map(|group| Some((stream_of(group), node.groups.status(group)?.last_index)));
     let indexes: Option<Vec<_>> = groups.chain([metadata]).collect();
     indexes.ok_or_else(|| {

@@ -12,11 +12,11 @@ use storage::{SegmentUsage, Tier};
 
 use super::messages::{MessageState, state_of};
 use crate::broker::Broker;
-use crate::engine::Node;
 use crate::format::ids::{index_of, stream_of};
 use crate::format::message_ref::Content;
-use crate::queue::{Lane, Queue, QueueState};
+use crate::queue::{Queue, QueueState};
 use crate::resources::disk_space::Forecast;
+use crate::session::node::Node;
 
 /// Messages looked at under one lock of their queue.
 const SLICE: usize = 4_096;
@@ -144,7 +144,7 @@ impl QueueDisk {
         let mut walk = Walk::default();
         let mut from = recovered.then_some(EntryId(0));
         while let Some(first) = from {
-            from = queue.with_state(|state| walk.slice(state, first));
+            from = queue.with_state(|state| walk.slice(node, state, first));
         }
         let store = queue.store();
         let usage = node.storage.segments().usage(store);
@@ -183,7 +183,7 @@ impl QueueDisk {
 }
 
 fn published_ms(node: &Node, queue: &Queue, entry: u64) -> Option<u64> {
-    let Lane::Group(group) = queue.lane else {
+    let Some(group) = queue.lane.group() else {
         return None;
     };
     let index = index_of(EntryId(entry));
@@ -192,7 +192,7 @@ fn published_ms(node: &Node, queue: &Queue, entry: u64) -> Option<u64> {
 
 impl Walk {
     /// Looks at a slice; answers where the next one begins.
-    fn slice(&mut self, state: &QueueState, from: EntryId) -> Option<EntryId> {
+    fn slice(&mut self, node: &Node, state: &QueueState, from: EntryId) -> Option<EntryId> {
         let mut seen = 0;
         let mut last = None;
         for entry in state.machine.live_from(from).take(SLICE) {
@@ -208,7 +208,7 @@ impl Walk {
                 let key = (tier, location.segment);
                 self.oldest
                     .entry(key)
-                    .or_insert_with(|| (entry.id.0, state_of(state, &entry)));
+                    .or_insert_with(|| (entry.id.0, state_of(node, state, &entry)));
             }
         }
         last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))

@@ -1,7 +1,5 @@
 //! Who is held, by what and why; for listings and for "why am I blocked".
 
-use std::sync::Arc;
-
 use broker_core::flow::{CapacityLimits, Levers, Meter, Stage};
 use broker_core::metadata::QueueId;
 use broker_core::{QueueName, VhostName};
@@ -10,6 +8,7 @@ use super::client::ChannelView;
 use crate::base::clock;
 use crate::broker::Broker;
 use crate::client::channel_state::Holder;
+use crate::engine::Engine;
 use crate::stats::flow::FlowCounts;
 
 /// One thing that holds a channel.
@@ -149,13 +148,13 @@ impl AlarmView {
 }
 
 impl HoldView {
-    pub(super) fn of(holder: &Arc<Holder>) -> Option<Self> {
+    pub(super) fn of(engine: &Engine, holder: &Holder) -> Option<Self> {
         let session = &holder.session;
         let flow = holder.flow.lock();
         let since = flow.hold.since()?;
         let causes = flow.hold.causes().filter_map(|(id, since)| {
-            let (queue, cause) = flow.queues.iter().find(|(queue, _)| queue.id == id)?;
-            Some((queue.clone(), cause.clone(), since))
+            let (queue, cause) = flow.queues.iter().find(|(queue, _)| *queue == id)?;
+            Some((*queue, cause.clone(), since))
         });
         let causes: Vec<_> = causes.collect();
         let mut view = Self {
@@ -172,18 +171,20 @@ impl HoldView {
         };
         // A gate is locked before a channel's hold.
         drop(flow);
-        let held_by = causes.into_iter().map(|(queue, cause, since)| {
+        let held_by = causes.into_iter().filter_map(|(queue, cause, since)| {
+            let queue = engine.queue(queue)?;
+
             // It may hold for something else than at first.
             let now = queue.gate.with_state(|state| {
                 let cause = state.cause(&queue.name);
                 cause.map(|cause| cause.to_string())
             });
-            HeldBy {
+            Some(HeldBy {
                 queue: queue.name.clone(),
                 vhost: queue.vhost.clone(),
                 cause: now.unwrap_or(cause),
                 since_ms: since.0,
-            }
+            })
         });
         view.held_by = held_by.collect();
         Some(view)
@@ -222,7 +223,9 @@ impl Broker {
     /// The channels that are held, in no particular order.
     pub fn held_channels(&self) -> Vec<ChannelView> {
         let held = self.node().flow.held_channels();
-        held.into_iter().map(ChannelView::new).collect()
+        held.into_iter()
+            .map(|holder| ChannelView::new(self.node(), holder))
+            .collect()
     }
 
     /// A queue's standing towards its capacity; `None` when it is gone.
@@ -236,7 +239,7 @@ impl Broker {
         });
         Some(queue.gate.with_state(|state| {
             let held = state.held().map(|(holder, messages, bytes)| HeldChannel {
-                channel: ChannelView::new(holder.clone()),
+                channel: ChannelView::new(self.node(), holder.clone()),
                 parked_messages: messages,
                 parked_bytes: bytes,
             });

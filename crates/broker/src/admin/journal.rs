@@ -3,7 +3,6 @@
 use broker_core::metadata::QueueId;
 
 use crate::broker::Broker;
-use crate::queue::Lane;
 
 pub use storage::{SYNC_CLASSES_US, SyncTimes};
 
@@ -69,7 +68,7 @@ impl Broker {
     pub fn log_of(&self, queue: QueueId) -> Option<LogView> {
         let node = self.node();
         let queue = node.queue(queue)?;
-        let Lane::Group(group) = queue.lane else {
+        let Some(group) = queue.lane.group() else {
             return None;
         };
         let status = node.groups.status(group)?;

@@ -31,7 +31,7 @@ impl Broker {
             "entering maintenance mode: closing client connections and transferring queue \
             leadership to other nodes"
         );
-        self.node().set_drained(true);
+        self.set_drained(true);
         let reason = REASON.into();
         let refusal = Refusal::ClosedByOperator { reason };
         self.node()
@@ -44,6 +44,15 @@ impl Broker {
     /// Puts the node back into service. It takes its share of the queues again by itself.
     pub fn revive(&self) {
         tracing::info!("left maintenance mode; the node is back in service");
-        self.node().set_drained(false);
+        self.set_drained(false);
+    }
+
+    fn set_drained(&self, is_drained: bool) {
+        self.node().maintenance.set_drained(is_drained);
+        if let Some(replication) = &self.node().replication {
+            for node in replication.other_nodes() {
+                replication.tell_maintenance(node);
+            }
+        }
     }
 }

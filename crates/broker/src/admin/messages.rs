@@ -9,6 +9,7 @@ use broker_core::queue::{EntryId, EntryState, EntryView};
 
 use super::client::ChannelView;
 use crate::broker::Broker;
+use crate::engine::Engine;
 use crate::format::message_ref::{Content, LoadedBlob};
 use crate::format::message_view::MessageView;
 use crate::queue::QueueState;
@@ -171,7 +172,7 @@ impl Broker {
                     if found.len() == count {
                         return None;
                     }
-                    found.push(message(state, &entry));
+                    found.push(message(self.node(), state, &entry));
                 }
                 last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))
             });
@@ -192,7 +193,11 @@ fn is_wanted(entry: &EntryView<'_, Content>, which: Which) -> bool {
 }
 
 /// Where in its queue a message is.
-pub(super) fn state_of(state: &QueueState, entry: &EntryView<'_, Content>) -> MessageState {
+pub(super) fn state_of(
+    engine: &Engine,
+    state: &QueueState,
+    entry: &EntryView<'_, Content>,
+) -> MessageState {
     match entry.state {
         EntryState::Ready => MessageState::Ready,
         EntryState::Delayed { until } => MessageState::Delayed { until_ms: until.0 },
@@ -206,18 +211,17 @@ pub(super) fn state_of(state: &QueueState, entry: &EntryView<'_, Content>) -> Me
                 .clients
                 .holders
                 .get(&holder)
-                .cloned()
-                .map(ChannelView::new),
+                .map(|holder| ChannelView::new(engine, holder.clone())),
             consumer: consumer.and_then(|consumer| state.machine.tag_of(consumer).cloned()),
             since_ms: since.0,
         },
     }
 }
 
-fn message(state: &QueueState, entry: &EntryView<'_, Content>) -> QueuedMessage {
+fn message(engine: &Engine, state: &QueueState, entry: &EntryView<'_, Content>) -> QueuedMessage {
     QueuedMessage {
         entry: entry.id.0,
-        state: state_of(state, entry),
+        state: state_of(engine, state, entry),
         bytes: entry.bytes,
         priority: entry.priority,
         persistent: entry.persistent,

@@ -46,7 +46,7 @@ impl Broker {
         if !sound || !(1..=crate::replication::NODES_MAX).contains(&node) {
             return Err(RosterFault::Malformed);
         }
-        if !replication.all_know_joining(self.node(), NodeId(node)) {
+        if !replication.all_know_joining(NodeId(node)) {
             return Err(RosterFault::OlderProgram);
         }
         let change = MetadataChange::JoinNode {
@@ -74,7 +74,7 @@ impl Broker {
         if self.is_up(NodeId(node)) {
             return Err(RosterFault::Running(node));
         }
-        if !replication.all_know_joining(self.node(), NodeId(node)) {
+        if !replication.all_know_joining(NodeId(node)) {
             return Err(RosterFault::OlderProgram);
         }
         let node = CoreNodeId(node);

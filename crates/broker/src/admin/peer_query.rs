@@ -3,21 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::metadata::QueueId;
 use bytes::Bytes;
-use cluster::{NodeId, Skill};
+use cluster::NodeId;
 use futures::future::join_all;
 
 use crate::base::limits::ENQUIRY_MS_MAX;
 use crate::broker::Broker;
 use crate::replication::peer_query::Informant;
-use crate::replication::protocol::{Answer, Call};
 
 impl Broker {
     /// Says who answers other nodes; the first one stays.
     pub fn inform_through(&self, informant: Arc<dyn Informant>) {
         if let Some(replication) = &self.node().replication {
-            let _ = replication.informant.set(informant);
+            replication.set_informant(informant);
         }
     }
 
@@ -41,19 +39,7 @@ impl Broker {
         question: Bytes,
         patience: Duration,
     ) -> Option<Bytes> {
-        let node = NodeId(node);
-        let links = &self.node().replication.as_ref()?.links;
-        // A program of the release before would not understand it.
-        if !links.is_up(node) || !links.has(node, Skill::RollCalls) {
-            return None;
-        }
-
-        let asked = self
-            .node()
-            .ask_within(node, QueueId(0), Call::Tell(question), patience);
-        match asked.await? {
-            Answer::Told(answer) => Some(answer),
-            _ => None,
-        }
+        let replication = self.node().replication.as_ref()?;
+        replication.query(NodeId(node), question, patience).await
     }
 }

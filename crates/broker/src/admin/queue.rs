@@ -179,7 +179,7 @@ impl Broker {
     /// What a queue holds; nothing when it is gone.
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().queue(queue)?;
-        let elsewhere = self.node().figures_elsewhere(&queue);
+        let elsewhere = self.figures_elsewhere(&queue);
         Some(elsewhere.map_or_else(|| queue.counts(), |(counts, ..)| counts))
     }
 
@@ -187,7 +187,7 @@ impl Broker {
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
-        if let Some(figures) = self.node().figures_elsewhere(&queue) {
+        if let Some(figures) = self.figures_elsewhere(&queue) {
             (view.counts, view.traffic, view.resident) = figures;
         }
         Some(view)
@@ -214,5 +214,13 @@ impl Broker {
     pub fn explain_queue(&self, record: &QueueRecord) -> Vec<SettingSource> {
         let explained = self.metadata().explain_settings(record);
         explained.map_or_else(Vec::new, |effective| effective.every_setting())
+    }
+
+    /// The statistics of a queue as its leader sent them, if that is another node.
+    fn figures_elsewhere(
+        &self,
+        queue: &Queue,
+    ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
+        self.node().replication.as_ref()?.figures_elsewhere(queue)
     }
 }

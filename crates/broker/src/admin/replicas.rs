@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
 use crate::replication::membership::replicas::CopyView;
+use crate::replication::queue_group::ReplicatedGroup;
 
 /// How long a change of members or leader may take; a new member has to catch up first.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -55,13 +56,16 @@ impl Broker {
     /// The members of a queue's replica group, each with what it says of itself; none for a queue
     /// that is not replicated.
     pub async fn members_of(&self, queue: QueueId) -> Vec<MemberView> {
-        let (Some(group), Some(queue)) = (self.group_of(queue), self.node().queue(queue)) else {
+        let node = self.node();
+        let (Some(replication), Some(group), Some(queue)) =
+            (&node.replication, self.group_of(queue), node.queue(queue))
+        else {
             return Vec::new();
         };
         let mut members = Vec::new();
         for node in group.members {
             let copy = match group.online.contains(&node) {
-                true => self.node().copy_at(NodeId(node), &queue).await,
+                true => replication.copy_at(NodeId(node), &queue).await,
                 false => None,
             };
             let leads = group.leader == Some(node);
@@ -145,8 +149,7 @@ impl Broker {
     fn replica_group(
         &self,
         number: u32,
-    ) -> Result<std::sync::Arc<cluster::RaftGroup<crate::engine::apply::QueueGroup>>, MembersFault>
-    {
+    ) -> Result<std::sync::Arc<cluster::RaftGroup<ReplicatedGroup>>, MembersFault> {
         let replication = self.node().replication.as_ref();
         replication
             .and_then(|own| own.group(number))

@@ -10,13 +10,13 @@ use broker_core::flow::{
     Removed,
 };
 use broker_core::metadata::QueueId;
-use broker_core::{QueueName, Refusal, Timestamp};
+use broker_core::{QueueName, Refusal, Timestamp, VhostName};
 
 use super::channel_state::Holder;
+use super::flow::Flow;
 use super::signals::Signal;
 use crate::base::clock;
-use crate::engine::Node;
-use crate::queue::Queue;
+use crate::resources::write_backlog::Pressure;
 use crate::stats::flow::count;
 
 /// Why a queue holds a channel. In the log it is told as it is shown.
@@ -55,7 +55,7 @@ impl Display for Cause<'_> {
 pub(crate) struct HolderFlow {
     pub(crate) hold: ChannelHold<QueueId>,
     /// The queues among the causes, with what the log calls them.
-    pub(crate) queues: Vec<(Arc<Queue>, String)>,
+    pub(crate) queues: Vec<(QueueId, String)>,
     /// The session was told to press for this channel.
     pub(crate) pressed: bool,
     /// Since when messages are refused that nobody is told of.
@@ -96,8 +96,8 @@ impl Holder {
     /// under the queue's gate.
     pub(crate) fn hold(
         self: &Arc<Self>,
-        node: &Node,
-        queue: &Arc<Queue>,
+        node_flow: &Flow,
+        queue: QueueId,
         cause: Cause<'_>,
     ) -> bool {
         let now = clock::now();
@@ -105,40 +105,36 @@ impl Holder {
         if flow.ended {
             return false;
         }
-        if !flow
-            .queues
-            .iter()
-            .any(|(held_by, _)| held_by.id == queue.id)
-        {
-            flow.queues.push((queue.clone(), cause.to_string()));
-            count(&node.flow.tally.holds[cause.kind()], 1);
+        if !flow.queues.iter().any(|(held_by, _)| *held_by == queue) {
+            flow.queues.push((queue, cause.to_string()));
+            count(&node_flow.tally.holds[cause.kind()], 1);
         }
-        let effects = flow.hold.hold(now, queue.id);
-        self.carry_out(node, &mut flow, effects);
+        let effects = flow.hold.hold(now, queue);
+        self.carry_out(node_flow, &mut flow, effects);
         let effects = flow.hold.published(now);
-        self.carry_out(node, &mut flow, effects);
+        self.carry_out(node_flow, &mut flow, effects);
         true
     }
 
     /// The queue lets go of the channel. Called under the queue's gate.
-    pub(crate) fn let_go(self: &Arc<Self>, node: &Node, queue: QueueId) {
+    pub(crate) fn let_go(self: &Arc<Self>, node_flow: &Flow, queue: QueueId) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.release(queue);
-        self.carry_out(node, &mut flow, effects);
-        flow.queues.retain(|(held_by, _)| held_by.id != queue);
+        self.carry_out(node_flow, &mut flow, effects);
+        flow.queues.retain(|(held_by, _)| *held_by != queue);
     }
 
     /// The channel waited too long for the queue. Called under the queue's gate.
-    pub(crate) fn time_out(self: &Arc<Self>, node: &Node, queue: QueueId) {
+    pub(crate) fn time_out(self: &Arc<Self>, node_flow: &Flow, queue: QueueId) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.time_out(queue);
-        self.carry_out(node, &mut flow, effects);
+        self.carry_out(node_flow, &mut flow, effects);
     }
 
-    pub(crate) fn tick(self: &Arc<Self>, node: &Node) {
+    pub(crate) fn tick(self: &Arc<Self>, node_flow: &Flow) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.tick(clock::now());
-        self.carry_out(node, &mut flow, effects);
+        self.carry_out(node_flow, &mut flow, effects);
     }
 
     /// Whether what comes for this queue is refused.
@@ -147,30 +143,38 @@ impl Holder {
     }
 
     /// Finds a place for a message that must wait.
-    pub(crate) fn find_place(self: &Arc<Self>, node: &Node, len: u64, is_of_commit: bool) -> Place {
-        let room = node.flow.has_disk(len)
-            && self.spill.lock().len() + len <= 2 * node.flow.options.bounds.spill_bytes;
-        let memory = node.flow.has_memory(len, node.pressure.staged_bytes());
+    pub(crate) fn find_place(
+        self: &Arc<Self>,
+        node_flow: &Flow,
+        pressure: &Pressure,
+        len: u64,
+        is_of_commit: bool,
+    ) -> Place {
+        let room = node_flow.has_disk(len)
+            && self.spill.lock().len() + len <= 2 * node_flow.options.bounds.spill_bytes;
+        let memory = node_flow.has_memory(len, pressure.staged_bytes());
         let mut flow = self.flow.lock();
         let (place, effects) = match is_of_commit {
             true => flow.hold.park_beyond_bounds(len, memory),
             false => flow.hold.park(len, memory, room),
         };
-        self.carry_out(node, &mut flow, effects);
+        self.carry_out(node_flow, &mut flow, effects);
         place
     }
 
     /// A message waits no more.
-    pub(crate) fn unpark(self: &Arc<Self>, node: &Node, len: u64, place: Place) {
+    pub(crate) fn unpark(self: &Arc<Self>, node_flow: &Flow, len: u64, place: Place) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.unpark(len, place);
-        self.carry_out(node, &mut flow, effects);
+        self.carry_out(node_flow, &mut flow, effects);
     }
 
     /// The channel has ended. What waits of a publisher without confirms comes in without it: the end of its
     /// channel is all that such a client has to go by. What would have been confirmed was not, and is
     /// forgotten; so is what was refused. A commit that has begun is completed.
-    pub(crate) fn end_hold(self: &Arc<Self>, node: &Node) {
+    ///
+    /// `leave` is called for each queue that held the channel, with whether its parked messages stay.
+    pub(crate) fn end_hold(self: &Arc<Self>, node_flow: &Flow, leave: impl Fn(QueueId, bool)) {
         let (queues, was_refused) = {
             let mut flow = self.flow.lock();
             let was_refused = std::mem::replace(&mut flow.ended, true);
@@ -178,31 +182,41 @@ impl Holder {
         };
         for (queue, _) in queues {
             let is_transactional = self.facts.transactional.load(Ordering::Relaxed);
-            match is_transactional || self.publishes_plainly() && !was_refused {
-                true => queue.gate.outlive(self),
-                false => queue.gate.forget(self),
-            }
+            leave(
+                queue,
+                is_transactional || self.publishes_plainly() && !was_refused,
+            );
         }
         let mut flow = self.flow.lock();
         if std::mem::take(&mut flow.pressed) {
             self.session.flow.ease(&self.session.signals);
         }
         drop(flow);
-        node.flow.channel_released(self);
+        node_flow.channel_released(self);
     }
 
     /// A message of a publisher without confirms was refused. What comes within the grace after the
     /// first one is forgotten; then the channel is closed.
-    pub(crate) fn refused_plainly(self: &Arc<Self>, node: &Node, queue: &Queue) {
+    pub(crate) fn refused_plainly(
+        self: &Arc<Self>,
+        node_flow: &Flow,
+        vhost: &VhostName,
+        queue: &QueueName,
+    ) {
         let now = clock::now();
         let since = *self.flow.lock().refused_since.get_or_insert(now);
-        if now.since(since).0 >= node.flow.options.bounds.grace_ms {
-            self.close_for(node, queue);
+        if now.since(since).0 >= node_flow.options.bounds.grace_ms {
+            self.close_for(node_flow, vhost, queue);
         }
     }
 
     /// A publisher without confirms learns of a refused message by the end of its channel.
-    pub(crate) fn close_for(self: &Arc<Self>, node: &Node, queue: &Queue) {
+    pub(crate) fn close_for(
+        self: &Arc<Self>,
+        node_flow: &Flow,
+        vhost: &VhostName,
+        queue: &QueueName,
+    ) {
         let mut flow = self.flow.lock();
         if std::mem::replace(&mut flow.ended, true) {
             return;
@@ -210,14 +224,14 @@ impl Holder {
         drop(flow);
         tracing::warn!("{} {Ignored}", self.subject());
         let refusal = Refusal::HeldTooLong {
-            queue: queue.name.clone(),
-            vhost: queue.vhost.clone(),
+            queue: queue.clone(),
+            vhost: vhost.clone(),
         };
         self.session.signals.send(Signal::CloseChannel {
             number: self.number,
             refusal,
         });
-        node.flow.tally.ignored(self.product());
+        node_flow.tally.ignored(self.product());
     }
 
     /// What the client calls its library.
@@ -228,7 +242,7 @@ impl Holder {
 
     fn carry_out(
         self: &Arc<Self>,
-        node: &Node,
+        node_flow: &Flow,
         flow: &mut HolderFlow,
         effects: HoldEffects<QueueId>,
     ) {
@@ -237,30 +251,30 @@ impl Holder {
             return;
         }
         for effect in effects {
-            self.carry_out_one(node, flow, effect);
+            self.carry_out_one(node_flow, flow, effect);
         }
     }
 
     fn carry_out_one(
         self: &Arc<Self>,
-        node: &Node,
+        node_flow: &Flow,
         flow: &mut HolderFlow,
         effect: HoldEffect<QueueId>,
     ) {
         let session = &self.session;
         match effect {
             HoldEffect::Enforced(queue) => {
-                let cause = flow.queues.iter().find(|(held_by, _)| held_by.id == queue);
+                let cause = flow.queues.iter().find(|(held_by, _)| *held_by == queue);
                 let cause = cause.map_or("", |(_, cause)| cause);
                 tracing::info!("{} {}", self.subject(), Enforced(cause));
-                node.flow.channel_held(self);
+                node_flow.channel_held(self);
             }
             HoldEffect::Removed => {
                 tracing::info!("{} {Removed}", self.subject());
-                node.flow.channel_released(self);
+                node_flow.channel_released(self);
             }
             HoldEffect::Flow(active) => {
-                count(&node.flow.tally.flow_frames, 1);
+                count(&node_flow.tally.flow_frames, 1);
                 session.signals.send(Signal::Flow {
                     channel: self.number,
                     active,
@@ -268,7 +282,7 @@ impl Holder {
             }
             HoldEffect::Press => {
                 flow.pressed = true;
-                count(&node.flow.tally.readings_stopped, 1);
+                count(&node_flow.tally.readings_stopped, 1);
                 session.flow.press(&session.signals, flow.cause());
             }
             HoldEffect::Ease => {
@@ -281,7 +295,7 @@ impl Holder {
                 tracing::info!("{} {}", self.subject(), Delayed { cause, seconds });
             }
             HoldEffect::Ignored => {
-                node.flow.tally.ignored(self.product());
+                node_flow.tally.ignored(self.product());
                 tracing::warn!(
                     "{} the client kept publishing after channel.flow; it will not be sent channel.flow again",
                     self.subject()

@@ -20,9 +20,11 @@ use super::outbox::Outgoing;
 use super::spill::SpillFile;
 use super::unacked_quota::Share;
 use super::used_queues::Touched;
-use crate::engine::Node;
+use crate::stats::Stats;
 use crate::stats::channel::{SentView, Taken};
-use crate::stats::traffic::{ChannelFacts, ChannelTraffic, QueueTraffic, TrafficCounts};
+use crate::stats::traffic::{
+    ChannelFacts, ChannelTraffic, ClosedChannel, QueueTraffic, TrafficCounts,
+};
 
 /// Room for settled deliveries that a channel keeps between turns.
 const LEAVING_KEPT: usize = 64;
@@ -88,8 +90,8 @@ impl Deliveries {
     }
 
     /// Remembers that this queue may hold something for the channel.
-    pub(crate) fn touch(&mut self, node: &Node, queue: QueueId) {
-        self.queues.add(queue, |queue| node.queue(queue).is_some());
+    pub(crate) fn touch(&mut self, queue: QueueId, exists: impl Fn(QueueId) -> bool) {
+        self.queues.add(queue, exists);
     }
 }
 
@@ -269,5 +271,18 @@ impl Holder {
         keep(&mut deliveries, out.items());
         deliveries.tell();
         taken
+    }
+
+    /// Adds the counts of the channel, which has ended, to those of the node.
+    pub(crate) fn record_close(&self, stats: &Stats) {
+        let session = &self.session;
+        stats.traffic.channel_closed(ClosedChannel {
+            vhost: &session.options.vhost,
+            is_vhost_deleted: &session.is_vhost_deleted,
+            is_internal: session.is_internal(),
+            counts: self.traffic_counts(),
+            sizes: self.traffic.sizes.counts(),
+            sent: self.sent(),
+        });
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use amqp::{Table, Value};
 use broker_core::flow::ClientFlow;
-use broker_core::metadata::ConnectionId;
+use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{ConsumerId, Pause};
 use broker_core::{Refusal, UserName, VhostName};
 use parking_lot::Mutex;
@@ -19,10 +19,10 @@ use super::connection_block::SessionFlow;
 use super::outbox::{OUTBOX_MARK, Outbox};
 use super::rate_limit::Paced;
 use super::signals::Signals;
+use crate::admin::Octets;
 use crate::base::wait::until;
-use crate::engine::Node;
-use crate::queue::Queue;
 use crate::resources::memory::ConnectionMemory;
+use crate::stats::Stats;
 
 /// SASL mechanism of sessions that are opened within the process: they are not shown among the
 /// connections.
@@ -100,7 +100,7 @@ pub(crate) struct SessionShared {
     in_flight: AtomicU64,
     landed: Notify,
     /// Consumers that wait for room in the outbox.
-    waiting: Mutex<VecDeque<(Arc<Queue>, ConsumerId)>>,
+    waiting: Mutex<VecDeque<(QueueId, ConsumerId)>>,
     /// Whether the connection ever declared an exclusive queue.
     pub(crate) owns_exclusive: AtomicBool,
     /// Whether its vhost was deleted: what it did counts for no new vhost of that name.
@@ -250,13 +250,13 @@ impl SessionShared {
     }
 
     /// The consumer was paused for [`SessionShared::lack_of_room`].
-    pub(crate) fn wait_for_room(&self, queue: Arc<Queue>, consumer: ConsumerId) {
+    pub(crate) fn wait_for_room(&self, queue: QueueId, consumer: ConsumerId) {
         self.waiting.lock().push_back((queue, consumer));
     }
 
     /// Consumers that wait go on in turn, until the outbox is full: each of thousands may have a slice to add. The
     /// rest is next when it has drained.
-    pub(crate) fn resume_waiting(&self, node: &Node) {
+    pub(crate) fn resume_waiting(&self, resume: impl Fn(QueueId, ConsumerId, Pause)) {
         let waiting = self.waiting.lock().len();
         for _ in 0..waiting {
             if self.options.outbox.waiting_bytes() > OUTBOX_MARK {
@@ -265,8 +265,45 @@ impl SessionShared {
             let Some((queue, consumer)) = self.waiting.lock().pop_front() else {
                 return;
             };
-            queue.resume(node, consumer, self.lack_of_room());
+            resume(queue, consumer, self.lack_of_room());
         }
+    }
+
+    /// Counts and reports the opening of the connection, unless it is internal.
+    pub(crate) fn record_open(&self, stats: &Stats) {
+        if !self.is_internal() {
+            stats.traffic.connection_opened();
+            self.send_event(stats, true);
+        }
+    }
+
+    /// Counts and reports the end of the connection, unless it is internal.
+    pub(crate) fn record_close(&self, stats: &Stats) {
+        if self.is_internal() {
+            return;
+        }
+        let (received, reads) = self.received();
+        let sent = self.options.outbox.sent();
+        stats.traffic.connection_closed(Octets {
+            received,
+            reads,
+            sent: sent.octets,
+            writes: sent.writes,
+        });
+        self.send_event(stats, false);
+    }
+
+    fn send_event(&self, stats: &Stats, opened: bool) {
+        let SessionOptions {
+            peer,
+            local,
+            user,
+            vhost,
+            ..
+        } = &self.options;
+        stats
+            .events
+            .connection((*peer, *local), user, vhost, opened);
     }
 }
 

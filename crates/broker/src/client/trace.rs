@@ -12,7 +12,6 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::channel_state::Holder;
-use crate::engine::Node;
 use crate::format::blind_copies::BLIND_COPIES;
 use crate::format::message_view::MessageView;
 
@@ -23,13 +22,23 @@ pub(crate) const TRACE_EXCHANGE: &str = "amq.rabbitmq.trace";
 const KEY_BYTES_MAX: usize = 255;
 
 /// Which vhosts are traced.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Firehose {
+    /// What the copies call this node.
+    node_name: String,
     any: AtomicBool,
     vhosts: RwLock<Vec<VhostName>>,
 }
 
 impl Firehose {
+    pub(crate) fn new(node_name: String) -> Self {
+        Self {
+            node_name,
+            any: AtomicBool::new(false),
+            vhosts: RwLock::default(),
+        }
+    }
+
     /// Whether messages of this vhost are copied.
     pub(crate) fn runs_in(&self, vhost: &VhostName) -> bool {
         self.any.load(Ordering::Relaxed) && self.vhosts.read().contains(vhost)
@@ -56,19 +65,25 @@ pub(crate) struct TraceCopy {
 impl TraceCopy {
     /// Of a message that a client has published. `queues` are those that it goes to.
     pub(crate) fn published(
-        node: &Node,
+        firehose: &Firehose,
         holder: &Holder,
         message: &MessageView<'_>,
         queues: Vec<String>,
     ) -> Option<Self> {
         let queues: Vec<Value> = queues.into_iter().map(Value::from).collect();
         let key = format!("publish.{}", message.exchange);
-        Self::of(node, holder, message, key, ("routed_queues", queues.into()))
+        Self::of(
+            firehose,
+            holder,
+            message,
+            key,
+            ("routed_queues", queues.into()),
+        )
     }
 
     /// Of a message that a client is handed.
     pub(crate) fn delivered(
-        node: &Node,
+        firehose: &Firehose,
         holder: &Holder,
         message: &MessageView<'_>,
         queue: &str,
@@ -76,12 +91,12 @@ impl TraceCopy {
     ) -> Option<Self> {
         let redelivered = Value::I32(redelivered.into());
         let key = format!("deliver.{queue}");
-        Self::of(node, holder, message, key, ("redelivered", redelivered))
+        Self::of(firehose, holder, message, key, ("redelivered", redelivered))
     }
 
     /// `None` for a message that is a copy itself, or was one.
     fn of(
-        node: &Node,
+        firehose: &Firehose,
         holder: &Holder,
         message: &MessageView<'_>,
         mut key: String,
@@ -97,7 +112,7 @@ impl TraceCopy {
         headers.push("exchange_name", message.exchange);
         headers.push("routing_keys", routing_keys(message));
         headers.push("properties", told_properties(properties));
-        headers.push("node", node.options.name.as_str());
+        headers.push("node", firehose.node_name.as_str());
         headers.push(about, told);
         headers.push("vhost", options.vhost.as_str());
         headers.push("connection", holder.session.name());

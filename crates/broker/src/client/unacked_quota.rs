@@ -12,15 +12,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use broker_core::Refusal;
-use broker_core::queue::{ConsumerId, HolderId, Pause};
+use broker_core::metadata::QueueId;
+use broker_core::queue::{ConsumerId, HolderId};
 use broker_core::refusal::{Tenant, TenantThing};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::channel_state::{Deliveries, Holder};
 use crate::base::limits::WAITING_KEPT;
-use crate::engine::Node;
-use crate::queue::Queue;
 
 /// What one tenant has in hand, and who waits for it to become less.
 pub(crate) struct InHand {
@@ -41,7 +40,7 @@ struct Waiting {
 }
 
 pub(crate) struct Waiter {
-    pub(crate) queue: Arc<Queue>,
+    pub(crate) queue: QueueId,
     pub(crate) consumer: ConsumerId,
     pub(crate) holder: HolderId,
 }
@@ -80,12 +79,10 @@ impl InHand {
         }
     }
 
-    pub(crate) fn wait(&self, node: &Node, waiter: Waiter) {
+    pub(crate) fn wait(&self, waiter: Waiter, exists: impl Fn(QueueId) -> bool) {
         let mut waiting = self.waiting.lock();
         if waiting.line.len() >= waiting.look_at {
-            waiting
-                .line
-                .retain(|waiter| node.queues.contains_key(&waiter.queue.id));
+            waiting.line.retain(|waiter| exists(waiter.queue));
             waiting.look_at = WAITING_KEPT.max(waiting.line.len() * 2);
         }
         waiting.line.push_back(waiter);
@@ -118,7 +115,7 @@ impl InHand {
     }
 
     /// Lets consumers go on, one after the other, while there is room.
-    pub(crate) fn wake(&self, node: &Node) {
+    pub(crate) fn wake(&self, resume: impl Fn(QueueId, ConsumerId)) {
         let is_due = || self.any_waiting.load(Ordering::SeqCst) && self.has_room();
         // Whoever wakes looks once more when it is done, so that one at a time is enough; a call
         // from within a consumer's dispatch ends here.
@@ -129,7 +126,7 @@ impl InHand {
             while left > 0
                 && let Some(waiter) = self.next()
             {
-                waiter.queue.resume(node, waiter.consumer, Pause::TENANT);
+                resume(waiter.queue, waiter.consumer);
                 left -= 1;
             }
             self.is_waking.store(false, Ordering::SeqCst);
@@ -213,21 +210,21 @@ impl Deliveries {
 /// Whether a consumer may be handed a message; takes the place that it needs. Runs under the
 /// queue's lock; once that is free, those who wait at `looked_at` have to be woken.
 pub(crate) fn may_take(
-    node: &Node,
-    queue: &Arc<Queue>,
+    queue: QueueId,
     (holder, consumer): (&Arc<Holder>, ConsumerId),
     looked_at: &mut Counts,
+    exists: impl Fn(QueueId) -> bool,
 ) -> bool {
     let mut deliveries = holder.deliveries.lock();
     let Err(count) = deliveries.share.take() else {
         return true;
     };
     let waiter = Waiter {
-        queue: queue.clone(),
+        queue,
         consumer,
         holder: holder.id,
     };
-    count.wait(node, waiter);
+    count.wait(waiter, exists);
     // All of them: the place that was given back may be the one that somebody else waits for.
     for count in &deliveries.share.counts {
         if !looked_at.iter().any(|known| Arc::ptr_eq(known, count)) {
@@ -262,8 +259,8 @@ impl InHandLimits {
         self.known.load(Ordering::Acquire) > 0
     }
 
-    /// Sets or lifts the limit of a tenant that is counted.
-    pub(crate) fn set_limit(&self, tenant: &Tenant, limit: Option<u64>, node: &Node) {
+    /// Sets or lifts the limit of a tenant that is counted. Returns its count, which the caller wakes.
+    pub(crate) fn set_limit(&self, tenant: &Tenant, limit: Option<u64>) -> Option<Arc<InHand>> {
         let count = {
             let mut counts = self.counts.lock();
             let count = match limit {
@@ -273,10 +270,40 @@ impl InHandLimits {
             self.known.store(counts.len(), Ordering::Release);
             count
         };
-        if let Some(count) = count {
-            let limit = limit.unwrap_or(u64::MAX);
+        count.inspect(|count| {
+            count
+                .limit
+                .store(limit.unwrap_or(u64::MAX), Ordering::SeqCst)
+        })
+    }
+
+    /// Returns the limit under which a tenant is counted, if it is.
+    pub(crate) fn limit_of(&self, tenant: &Tenant) -> Option<u64> {
+        let count = self.counts.lock().get(tenant).cloned();
+        count.map(|count| count.limit.load(Ordering::SeqCst))
+    }
+
+    /// Puts a channel's deliveries into the counts of the tenants that `limits` returns.
+    pub(crate) fn assign(
+        &self,
+        holder: &Holder,
+        limits: impl FnOnce() -> SmallVec<[(Tenant, u64); 2]>,
+    ) {
+        // Under the table's lock, so that whoever comes later has read later.
+        let mut table = self.counts.lock();
+        let counts = limits().into_iter().map(|(tenant, limit)| {
+            let count = table
+                .entry(tenant)
+                .or_insert_with_key(|tenant| Arc::new(InHand::new(tenant.clone(), limit)));
             count.limit.store(limit, Ordering::SeqCst);
-            count.wake(node);
+            count.clone()
+        });
+        let counts: Counts = counts.collect();
+        self.known.store(table.len(), Ordering::Release);
+        let mut deliveries = holder.deliveries.lock();
+        if deliveries.open {
+            let in_hand = deliveries.unacked.in_hand();
+            deliveries.share.replace(counts, in_hand);
         }
     }
 }

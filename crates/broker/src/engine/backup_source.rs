@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use storage::{BackupFile, StorageError};
 use tokio::sync::oneshot;
 
-use super::Node;
+use super::Engine;
 use crate::base::data_dir::{IDENTITY, PEERS, RESTORED};
 use crate::format::backup_archive;
 
@@ -57,12 +57,17 @@ pub(crate) struct BackupSource(Mutex<Option<(u64, mpsc::Sender<Request>)>>);
 
 impl BackupSource {
     /// Runs one step of the backup with this id.
-    pub(crate) async fn run(&self, node: &Arc<Node>, id: u64, step: Step) -> Result<Reply, String> {
+    pub(crate) async fn run(
+        &self,
+        engine: &Arc<Engine>,
+        id: u64,
+        step: Step,
+    ) -> Result<Reply, String> {
         const ABANDONED: &str = "the node waited too long for the next request and gave up; \
                                  run the backup again";
         let (reply_to, reply) = oneshot::channel();
         if step == Step::Pause {
-            self.begin(node, id, reply_to)?;
+            self.begin(engine, id, reply_to)?;
         } else if let Some((_, requests)) = self.0.lock().as_ref().filter(|own| own.0 == id) {
             // If the thread has ended, the dropped sender reports it below.
             let _ = requests.send((step, reply_to));
@@ -72,18 +77,18 @@ impl BackupSource {
         reply.await.unwrap_or_else(|_| Err(ABANDONED.to_owned()))
     }
 
-    fn begin(&self, node: &Arc<Node>, id: u64, paused: ReplyTo) -> Result<(), String> {
+    fn begin(&self, engine: &Arc<Engine>, id: u64, paused: ReplyTo) -> Result<(), String> {
         let mut current = self.0.lock();
         if current.is_some() {
             return Err("another backup is running; wait until it ends".to_owned());
         }
         let (sender, requests) = mpsc::channel();
-        let node = Arc::clone(node);
+        let engine = Arc::clone(engine);
         let thread = std::thread::Builder::new().name("backup".to_owned());
         let spawned = thread.spawn(move || {
-            let last_reply = serve(&node, paused, &requests);
+            let last_reply = serve(&engine, paused, &requests);
             // Before the last reply, so that the next backup can begin at once.
-            node.backup.0.lock().take();
+            engine.backup.0.lock().take();
             if let Some((reply_to, reply)) = last_reply {
                 let _ = reply_to.send(reply);
             }
@@ -97,16 +102,16 @@ impl BackupSource {
 /// Serves one backup, and returns its last reply unsent. A reply that cannot be sent is not an
 /// error: the coordinator has given up, and this thread will too.
 fn serve(
-    node: &Node,
+    engine: &Engine,
     paused: ReplyTo,
     requests: &mpsc::Receiver<Request>,
 ) -> Option<(ReplyTo, Result<Reply, String>)> {
-    if !await_recovery(node) {
+    if !await_recovery(engine) {
         let why = "it is still indexing its queues after a start; try again shortly";
         return Some((paused, Err(why.to_owned())));
     }
     let (mut paused, mut next) = (Some(paused), None);
-    let image = node.storage.capture_backup(|| {
+    let image = engine.storage.capture_backup(|| {
         if let Some(paused) = paused.take() {
             let _ = paused.send(Ok(Reply::Done));
         }
@@ -117,7 +122,7 @@ fn serve(
         Some((_, reply_to)) => return Some((reply_to, Ok(Reply::Done))),
         None => return paused.zip(image.err().map(|error| Err(error.to_string()))),
     };
-    let mut entries = match image.and_then(|image| Entries::new(node, image)) {
+    let mut entries = match image.and_then(|image| Entries::new(engine, image)) {
         Ok(entries) => entries,
         Err(error) => return Some((resumed, Err(error.to_string()))),
     };
@@ -140,12 +145,12 @@ fn serve(
 }
 
 /// Until a segment has been indexed, the storage does not know how far it reaches.
-fn await_recovery(node: &Node) -> bool {
+fn await_recovery(engine: &Engine) -> bool {
     let deadline = std::time::Instant::now() + RECOVERY_WAIT_MAX;
-    while !node.warming.is_over() && std::time::Instant::now() < deadline {
+    while !engine.warming.is_over() && std::time::Instant::now() < deadline {
         std::thread::sleep(RECOVERY_POLL);
     }
-    node.warming.is_over()
+    engine.warming.is_over()
 }
 
 /// A node's files as tar entries.
@@ -157,13 +162,13 @@ struct Entries {
 }
 
 impl Entries {
-    fn new(node: &Node, mut image: storage::BackupImage) -> Result<Self, StorageError> {
+    fn new(engine: &Engine, mut image: storage::BackupImage) -> Result<Self, StorageError> {
         let mut files = VecDeque::new();
-        if node.replication.is_some() {
+        if engine.is_clustered() {
             // Part of the archive, so that a member is safe even if it is unpacked by hand.
             files.push_back(BackupFile::in_memory(RESTORED, Vec::new()));
             for name in [IDENTITY, PEERS] {
-                let path = node.options.data_dir.join(name);
+                let path = engine.data_dir.join(name);
                 match std::fs::read(&path) {
                     Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -180,7 +185,7 @@ impl Entries {
         }
         files.extend(std::iter::from_fn(|| image.take_next()));
         Ok(Self {
-            directory: backup_archive::directory_of(node.core_node().0),
+            directory: backup_archive::directory_of(engine.core_node().0),
             files,
             offset: None,
         })

@@ -6,15 +6,16 @@ use std::sync::atomic::Ordering;
 use broker_core::Refusal;
 use broker_core::channel::Verdict;
 
-use super::Node;
+use super::Engine;
 use crate::client::channel_state::Holder;
 use crate::client::outbox::Outgoing;
 use crate::client::signals::Signal;
-use crate::log::completion::{CommitReceipt, Origin, messages};
+use crate::log::completion::{CommitReceipt, DeadLetterReceipt, Origin, messages};
+use crate::stats::incidents::HeldBecause;
 
 /// Tells each origin its verdict; confirms of one channel leave together, after the last of them.
 /// `verdict_of` is asked by the place of a message among all of them.
-pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -> Verdict) {
+pub(crate) fn tell(engine: &Engine, origins: &[Origin], verdict_of: impl Fn(usize) -> Verdict) {
     let mut at = 0;
     for run in origins.chunk_by(are_of_one_channel) {
         match &run[0] {
@@ -29,23 +30,13 @@ pub(crate) fn tell(node: &Node, origins: &[Origin], verdict_of: impl Fn(usize) -
                 holder.session.landed(1);
             }
             Origin::DeadLetter { receipt, targets } => {
-                receipt.verdict(node, targets, verdict_of(at));
-            }
-            Origin::Away { receipt, place } => {
-                receipt.verdict(node, *place, verdict_of(at));
-            }
-            Origin::Mark {
-                from,
-                group,
-                mark,
-                falls,
-            } => {
-                if verdict_of(at) == Verdict::Stored {
-                    node.mark_landed(*from, *group, *mark, *falls);
+                if receipt.add_verdict(targets, verdict_of(at)) {
+                    complete_dead_letter(engine, receipt);
                 }
             }
+            Origin::Peer(receipt, position) => receipt.complete(*position, verdict_of(at)),
             Origin::Letter => {
-                node.letters.landed();
+                engine.letters.landed();
             }
             Origin::Ends(_) | Origin::Nobody => {}
         }
@@ -121,4 +112,17 @@ fn tell_channel(
         holder.send_confirms();
     }
     holder.session.landed((end - first) as u64);
+}
+
+/// Tells the source queue of a dead letter whether all targets have taken it.
+fn complete_dead_letter(engine: &Engine, receipt: &DeadLetterReceipt) {
+    let Some(queue) = engine.queue(receipt.queue) else {
+        return;
+    };
+    let Some(taken) = receipt.take_partial_result() else {
+        return engine.dead_lettered(&queue, receipt.entry, Ok(()));
+    };
+    // First, since the retry may follow at once.
+    queue.note_progress(engine, receipt.entry, receipt.progress.clone(), &taken);
+    engine.dead_lettered(&queue, receipt.entry, Err(HeldBecause::Refused));
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use broker_core::queue::ReturnCause;
 use rustc_hash::FxHashSet;
 
-use super::{Deletion, Node};
+use super::{Deletion, Engine};
 use crate::base::offload;
 use crate::client::channel_state::Holder;
 use crate::client::connection_state::SessionShared;
 use crate::queue::After;
 
-impl Node {
+impl Engine {
     /// Ends the consumers and deliveries of a channel in all its queues. Queues that lose their
     /// last consumer by it are deleted when this returns.
     pub(crate) async fn detach(&self, holder: &Arc<Holder>, cause: ReturnCause) {
@@ -30,13 +30,22 @@ impl Node {
                 queue.silence(holder.id);
             }
         }
-        if holders.len() > 1 {
-            self.silence_away(session.id);
+        if holders.len() > 1
+            && let Some(cluster) = self.cluster()
+        {
+            cluster.silence_away(session.id);
         }
     }
 
     pub(super) fn detach_now(&self, holder: &Arc<Holder>, cause: ReturnCause) -> Vec<Deletion> {
-        holder.end_hold(self);
+        holder.end_hold(&self.flow, |queue, keeps_parked| {
+            // A deleted queue has released its channels already.
+            match self.queue(queue) {
+                Some(queue) if keeps_parked => queue.gate.outlive(holder),
+                Some(queue) => queue.gate.forget(holder),
+                None => {}
+            }
+        });
         let queues = {
             let mut deliveries = holder.deliveries.lock();
             deliveries.open = false;
@@ -46,7 +55,7 @@ impl Node {
         let gone = queues
             .filter_map(|queue| {
                 let mut after = After::default();
-                queue.detach(self, holder.id, cause, &mut after);
+                self.detach_from(&queue, holder.id, cause, &mut after);
                 self.carry_out(&queue, after)
             })
             .collect();
@@ -55,10 +64,8 @@ impl Node {
     }
 
     pub(crate) fn forget_session(&self, session: &SessionShared) {
-        let removed = self.sessions.remove(&session.id).is_some();
-        if removed && !session.is_internal() {
-            self.traffic.connection_closed(session);
-            self.events.connection(session, false);
+        if self.sessions.remove(&session.id).is_some() {
+            session.record_close(&self.stats);
         }
     }
 
@@ -74,8 +81,8 @@ impl Node {
         for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
             queue.with_state(|state| consumers.extend(state.machine.consumers_of(holder.id)));
         }
-        if let Some(replication) = &self.replication {
-            consumers.extend(replication.attachments.of_channel(holder));
+        if let Some(cluster) = self.cluster() {
+            consumers.extend(cluster.attached_consumers(holder));
         }
         consumers.len()
     }

@@ -17,7 +17,7 @@ use broker_core::{ExchangeName, VhostName};
 
 use super::route::Route;
 use super::transient::InlineTurn;
-use super::{Node, delayed};
+use super::{Engine, delayed};
 use crate::base::clock;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
@@ -34,7 +34,7 @@ thread_local! {
 }
 
 /// Sends the dead letters of a queue on their way.
-pub(crate) fn dead_letter(node: &Node, queue: &Arc<Queue>) {
+pub(crate) fn publish_pending(engine: &Engine, queue: &Arc<Queue>) {
     let outermost = WAITING.with_borrow_mut(|waiting| {
         let outermost = waiting.is_none();
         waiting.get_or_insert_default().push_back(queue.clone());
@@ -46,12 +46,12 @@ pub(crate) fn dead_letter(node: &Node, queue: &Arc<Queue>) {
     while let Some(queue) =
         WAITING.with_borrow_mut(|waiting| waiting.as_mut().and_then(VecDeque::pop_front))
     {
-        publish_all(node, &queue);
+        publish_all(engine, &queue);
     }
     WAITING.set(None);
 }
 
-fn publish_all(node: &Node, queue: &Arc<Queue>) {
+fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
     let next = |is_at_it| {
         queue.with_state(|state| {
             let letters = state.letters.as_deref_mut();
@@ -61,33 +61,33 @@ fn publish_all(node: &Node, queue: &Arc<Queue>) {
     let mut jobs = next(false);
     while let Some(batch) = jobs {
         for job in &batch {
-            publish(node, queue, job);
-            node.letters.landed();
+            publish(engine, queue, job);
+            engine.letters.landed();
         }
         jobs = next(true);
     }
 }
 
-fn publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) {
+fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     let sent = match &queue.holds_for {
-        Some(exchange) => delayed::release(node, queue, exchange, job),
-        None => try_publish(node, queue, job),
+        Some(exchange) => delayed::release(engine, queue, exchange, job),
+        None => try_publish(engine, queue, job),
     };
     match (sent, job.kept) {
-        (Err(why), true) => queue.dead_lettered(node, job.entry, Err(why)),
+        (Err(why), true) => engine.dead_lettered(queue, job.entry, Err(why)),
         // What is kept was counted when it died.
         (_, true) => {}
         // rabbitmq: without its dead-letter exchange a queue has none
         (Err(HeldBecause::ExchangeMissing), false) => {
-            queue.letter_left(node, job.reason, DeathStrategy::Disabled);
+            queue.letter_left(engine, job.reason, DeathStrategy::Disabled);
         }
-        (_, false) => queue.letter_left(node, job.reason, DeathStrategy::AtMostOnce),
+        (_, false) => queue.letter_left(engine, job.reason, DeathStrategy::AtMostOnce),
     }
 }
 
 /// Sends a message that its source keeps to these parts of its route. The source is told what became of it.
 pub(crate) fn send_kept(
-    node: &Node,
+    engine: &Engine,
     source: &Arc<Queue>,
     entry: EntryId,
     progress: Progress,
@@ -97,26 +97,30 @@ pub(crate) fn send_kept(
 ) {
     if parts.is_empty() {
         // Whatever refused it is no target any more.
-        return source.dead_lettered(node, entry, Ok(()));
+        return engine.dead_lettered(source, entry, Ok(()));
     }
     let verdicts: u32 = parts.iter().map(|part| part.verdicts()).sum();
     let receipt = Arc::new(DeadLetterReceipt::new(source.id, entry, progress, verdicts));
     let mut turn = InlineTurn::default();
     for part in parts {
-        part.send(node, meta, message, &mut turn, || Origin::DeadLetter {
+        part.send(engine, meta, message, &mut turn, || Origin::DeadLetter {
             receipt: receipt.clone(),
             targets: part.targets().into(),
         });
         if turn.is_full() {
-            turn.end(node);
+            turn.end(engine);
         }
     }
-    turn.end(node);
+    turn.end(engine);
 }
 
 /// Fails when no target takes the message.
-fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(), HeldBecause> {
-    let record = node.metadata.read().queue_by_id(queue.id).cloned();
+fn try_publish(
+    engine: &Engine,
+    queue: &Arc<Queue>,
+    job: &DeadLetterJob,
+) -> Result<(), HeldBecause> {
+    let record = engine.metadata.read().queue_by_id(queue.id).cloned();
     let record = record.ok_or(HeldBecause::NoRoute)?;
     let exchange = record.settings.dead_letter_exchange.as_ref();
     let exchange = exchange.ok_or(HeldBecause::ExchangeMissing)?;
@@ -142,14 +146,14 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
         .unwrap_or_default();
     // rabbitmq docs: dead letter exchanges, routing
     let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
-    let escaped_key = new_key.and_then(|key| node.escaped_own_key(key));
+    let escaped_key = new_key.and_then(|key| engine.escaped_own_key(key));
     let letter = Letter {
         routing_key: new_key.unwrap_or(&own_key),
         keys_replaced: blob.keys_replaced || new_key.is_some(),
         headers: &headers,
         seed: job.progress.seed,
     };
-    let route = Arc::new(letter.route(node, queue, exchange)?);
+    let route = Arc::new(letter.route(engine, queue, exchange)?);
     if route.is_empty() && !route.has_replies() {
         return Err(HeldBecause::NoRoute);
     }
@@ -176,23 +180,23 @@ fn try_publish(node: &Node, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(
     };
     if job.kept {
         let mut progress = job.progress.clone();
-        route.send_replies_once(node, &message, &mut progress);
-        let parts = route.parts(node, &progress);
+        route.send_replies_once(engine, &message, &mut progress);
+        let parts = route.parts(engine, &progress);
         for part in &parts {
-            part.admit_internal(node, &message);
+            part.admit_internal(engine, &message);
         }
-        send_kept(node, queue, job.entry, progress, &parts, &meta, &message);
+        send_kept(engine, queue, job.entry, progress, &parts, &meta, &message);
     } else {
-        route.send_replies(node, &message);
-        route.admit_internal(node, &message);
+        route.send_replies(engine, &message);
+        route.admit_internal(engine, &message);
         let mut turn = InlineTurn::default();
-        route.send(node, &meta, &message, &mut turn, || {
-            node.letters.departed();
+        route.send(engine, &meta, &message, &mut turn, || {
+            engine.letters.departed();
             Origin::Letter
         });
-        turn.end(node);
+        turn.end(engine);
     }
-    node.counters.dead_lettered();
+    engine.stats.counters.dead_lettered();
     Ok(())
 }
 
@@ -208,7 +212,7 @@ impl Letter<'_> {
     /// The queues that take the letter, without those that it would go round to.
     fn route(
         &self,
-        node: &Node,
+        engine: &Engine,
         from: &Queue,
         exchange: &ExchangeName,
     ) -> Result<Route, HeldBecause> {
@@ -224,16 +228,17 @@ impl Letter<'_> {
             ..RouteRequest::publish(exchange.as_str(), self.routing_key, self.headers)
         };
         let mut routed = Routed::default();
-        node.metadata
+        engine
+            .metadata
             .read()
             .vhost(&from.vhost)
             .and_then(|vhost| vhost.route(&request, &mut routed))
             .map_err(|_| HeldBecause::ExchangeMissing)?;
         routed.queues.retain(|id| {
-            let to = node.queue(*id);
+            let to = engine.queue(*id);
             to.is_some_and(|to| !self.goes_round(from, &to))
         });
-        Ok(Route::routed(node, &from.vhost, &routed))
+        Ok(Route::routed(engine, &from.vhost, &routed))
     }
 
     fn goes_round(&self, from: &Queue, to: &Queue) -> bool {
@@ -247,7 +252,7 @@ impl Letter<'_> {
     }
 }
 
-impl Node {
+impl Engine {
     /// Something was declared or bound in a vhost: dead letters that are held may go now.
     pub(super) fn retry_dead_letters(&self, vhost: &VhostName) {
         self.retry_dead_letters_of(|queue| queue.vhost == *vhost);
@@ -257,7 +262,7 @@ impl Node {
         let holding: Vec<QueueId> = self.holding_dead_letters.lock().iter().copied().collect();
         for queue in holding.into_iter().filter_map(|id| self.queue(id)) {
             if which(&queue) {
-                queue.retry_dead_letters(self);
+                self.with_queue(&queue, |after| queue.retry_dead_letters(self, after));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::Node;
+use super::Engine;
 use crate::base::clock;
 use crate::queue::timers::Timers;
 
@@ -12,10 +12,12 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// Calls the queues when they are due, for as long as the node lives. The node is not held while
 /// the task sleeps.
-pub(crate) async fn run(timers: Arc<Timers>, node: Weak<Node>) {
+pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
     let mut watch = clock::Watch::new();
     loop {
-        let Some(alive) = node.upgrade() else { return };
+        let Some(alive) = engine.upgrade() else {
+            return;
+        };
         let (now, has_jumped) = watch.look();
         if has_jumped {
             tracing::warn!(
@@ -29,7 +31,7 @@ pub(crate) async fn run(timers: Arc<Timers>, node: Weak<Node>) {
         }
         for id in timers.due(now) {
             if let Some(queue) = alive.queue(id) {
-                queue.on_deadline(&alive);
+                alive.with_queue(&queue, |after| queue.on_deadline(&alive, after));
             }
         }
         drop(alive);

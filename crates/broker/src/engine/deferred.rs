@@ -6,12 +6,24 @@ use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueGone, QueueId};
 use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
 
-use super::{Deletion, Node, dead_letter, firehose};
+use super::{Deletion, Engine, dead_letter, firehose};
 use crate::client::channel_state::Holder;
 use crate::client::signals::Signal;
 use crate::queue::{After, Queue};
 
-impl Node {
+impl Engine {
+    /// Runs `work` on a queue, and then what the queue has deferred.
+    pub(crate) fn with_queue<R>(
+        &self,
+        queue: &Arc<Queue>,
+        work: impl FnOnce(&mut After) -> R,
+    ) -> R {
+        let mut after = After::default();
+        let result = work(&mut after);
+        self.carry_out(queue, after);
+        result
+    }
+
     /// What a queue wanted done once its lock was free. Answers the deletion that was started, for
     /// those who want to wait for it.
     pub(crate) fn carry_out(&self, queue: &Arc<Queue>, after: After) -> Option<Deletion> {
@@ -19,10 +31,10 @@ impl Node {
             firehose::publish(self, &queue.vhost, after.trace_copies);
         }
         if after.has_letters {
-            dead_letter::dead_letter(self, queue);
+            dead_letter::publish_pending(self, queue);
         }
         if after.room {
-            queue.let_in(self);
+            self.release_parked(queue);
         }
         for (holder, timed_out, told) in after.timed_out {
             self.incident(queue, told);
@@ -34,8 +46,7 @@ impl Node {
     }
 
     fn delete_by_broker(&self, queue: QueueId, why: QueueGone) -> Deletion {
-        self.metadata
-            .propose(&MetadataChange::RemoveQueue { queue, why })
+        self.propose(&MetadataChange::RemoveQueue { queue, why })
     }
 
     /// A consumer kept deliveries for too long.

@@ -13,7 +13,7 @@ use broker_core::router::{RouteRequest, Routed, carbon_copy_keys};
 use broker_core::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
 use broker_core::{ExchangeName, QueueName, expiration};
 
-use super::Node;
+use super::Engine;
 use super::dead_letter::send_kept;
 use super::route::Route;
 use crate::base::clock;
@@ -34,9 +34,9 @@ pub(crate) fn exchanges(metadata: &Metadata) -> Vec<Arc<ExchangeRecord>> {
 }
 
 /// Makes the store of a delayed exchange; `None` for other exchanges.
-pub(crate) fn store(node: &Node, exchange: &ExchangeRecord) -> Option<Queue> {
+pub(crate) fn store(engine: &Engine, exchange: &ExchangeRecord) -> Option<Queue> {
     let record = record(exchange)?;
-    Some(node.new_store(&record, exchange.name.clone()))
+    Some(engine.new_store(&record, exchange.name.clone()))
 }
 
 /// What a store of this exchange goes by.
@@ -78,7 +78,7 @@ fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
 /// # Errors
 /// It cannot go now; it stays and is tried again.
 pub(crate) fn release(
-    node: &Node,
+    engine: &Engine,
     store: &Arc<Queue>,
     exchange: &ExchangeName,
     job: &DeadLetterJob,
@@ -104,7 +104,7 @@ pub(crate) fn release(
         ..RouteRequest::publish(exchange.as_str(), &key, &headers)
     };
     let mut routed = Routed::default();
-    let metadata = node.metadata.read();
+    let metadata = engine.metadata.read();
     // The names may be those of a newer exchange, with another store.
     let vhost = metadata.vhost(&store.vhost).ok().filter(|vhost| {
         let found = vhost.exchange(exchange.as_str());
@@ -126,16 +126,17 @@ pub(crate) fn release(
     let mut progress = job.progress.clone();
     if !progress.in_histories {
         for history in &routed.histories {
-            node.histories
-                .remember(node, &store.vhost, history, &message);
+            engine
+                .histories
+                .remember(engine, &store.vhost, history, &message);
         }
         progress.in_histories = !routed.histories.is_empty();
     }
-    let route = Route::routed(node, &store.vhost, &routed);
-    route.send_replies_once(node, &message, &mut progress);
+    let route = Route::routed(engine, &store.vhost, &routed);
+    route.send_replies_once(engine, &message, &mut progress);
     if route.is_empty() && !route.has_replies() {
         tracing::debug!(vhost = %store.vhost, %exchange, "dropped an unroutable delayed message");
-        store.dead_lettered(node, job.entry, Ok(()));
+        engine.dead_lettered(store, job.entry, Ok(()));
         return Ok(());
     }
     let now = clock::now();
@@ -150,8 +151,8 @@ pub(crate) fn release(
         delivery_count: 0,
         acquired_count: 0,
     };
-    let parts = route.parts(node, &progress);
-    send_kept(node, store, job.entry, progress, &parts, &meta, &message);
+    let parts = route.parts(engine, &progress);
+    send_kept(engine, store, job.entry, progress, &parts, &meta, &message);
     Ok(())
 }
 

@@ -13,7 +13,8 @@ use bytes::Bytes;
 use cluster::NodeId;
 use dashmap::DashMap;
 
-use super::{Node, firehose};
+use super::hooks::ClusterHooks;
+use super::{Engine, firehose};
 use crate::base::generated_name;
 use crate::client::channel_state::Holder;
 use crate::client::outbox::Outgoing;
@@ -82,12 +83,12 @@ impl Replies {
     }
 
     /// Whether somebody waits for replies under this name; on another node whoever it was is taken to.
-    pub(crate) fn is_open(&self, node: &Node, name: &str) -> bool {
-        self.requesters.contains_key(name) || home_of(node, name).is_some()
+    pub(crate) fn is_open(&self, engine: &Engine, name: &str) -> bool {
+        self.requesters.contains_key(name) || home_of(engine, name).is_some()
     }
 
     /// Hands a reply to the requesters of these names that are still there, on whichever node.
-    pub(crate) fn deliver(&self, node: &Node, names: &[QueueName], message: &NewMessage<'_>) {
+    pub(crate) fn deliver(&self, engine: &Engine, names: &[QueueName], message: &NewMessage<'_>) {
         let shown = match message.has_bcc {
             true => without_blind_copies(Properties::trusted(message.properties)),
             false => None,
@@ -97,15 +98,15 @@ impl Replies {
             ..*message
         };
         for name in names.iter().map(QueueName::as_str) {
-            match home_of(node, name) {
-                Some(home) => node.forward_reply(home, name, &reply),
-                None => self.deliver_here(node, name, &reply),
+            match home_of(engine, name) {
+                Some((cluster, home)) => cluster.forward_reply(home, name, &reply),
+                None => self.deliver_here(engine, name, &reply),
             }
         }
     }
 
     /// Hands a reply to the requester of this name on this node.
-    pub(crate) fn deliver_here(&self, node: &Node, name: &str, reply: &NewMessage<'_>) {
+    pub(crate) fn deliver_here(&self, engine: &Engine, name: &str, reply: &NewMessage<'_>) {
         let Some((holder, consumer_tag)) = self.requester(name) else {
             return;
         };
@@ -130,9 +131,9 @@ impl Replies {
         let options = &holder.session.options;
         options.outbox.push(holder.number, &[deliver]);
         drop(deliveries);
-        if node.firehose.runs_in(&options.vhost) {
-            let copy = TraceCopy::delivered(node, &holder, &message, name, false);
-            firehose::publish(node, &options.vhost, copy);
+        if engine.firehose.runs_in(&options.vhost) {
+            let copy = TraceCopy::delivered(&engine.firehose, &holder, &message, name, false);
+            firehose::publish(engine, &options.vhost, copy);
         }
     }
 
@@ -142,11 +143,11 @@ impl Replies {
     }
 }
 
-/// The other node that made the name, if it can be reached.
-fn home_of(node: &Node, name: &str) -> Option<NodeId> {
-    let replication = node.replication.as_ref()?;
+/// The other node that made the name and the way to it, if it can be reached.
+fn home_of(engine: &Engine, name: &str) -> Option<(Arc<dyn ClusterHooks>, NodeId)> {
+    let cluster = engine.cluster()?;
     let home = NodeId(generated_name::node_in(name.strip_prefix(REPLY_PREFIX)?)?);
-    (home != replication.me() && replication.links.is_up(home)).then_some(home)
+    cluster.is_linked_peer(home).then_some((cluster, home))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use amqp::PropertiesBuilder;
 use broker_core::VhostName;
 use broker_core::router::{RouteRequest, Routed};
 
-use super::Node;
+use super::Engine;
 use super::route::Route;
 use super::transient::InlineTurn;
 use crate::base::clock;
@@ -23,7 +23,11 @@ use crate::format::routing_key::RoutingKey;
 use crate::log::completion::Origin;
 
 /// Publishes copies, in their order. To be called with no lock held.
-pub(crate) fn publish(node: &Node, vhost: &VhostName, copies: impl IntoIterator<Item = TraceCopy>) {
+pub(crate) fn publish(
+    engine: &Engine,
+    vhost: &VhostName,
+    copies: impl IntoIterator<Item = TraceCopy>,
+) {
     let mut turn = InlineTurn::default();
     for copy in copies {
         let request = RouteRequest {
@@ -32,7 +36,7 @@ pub(crate) fn publish(node: &Node, vhost: &VhostName, copies: impl IntoIterator<
             ..RouteRequest::publish(TRACE_EXCHANGE, copy.key.as_bytes(), &copy.headers)
         };
         let mut routed = Routed::default();
-        let found = node
+        let found = engine
             .metadata
             .read()
             .vhost(vhost)
@@ -41,7 +45,7 @@ pub(crate) fn publish(node: &Node, vhost: &VhostName, copies: impl IntoIterator<
             continue;
         }
         let properties = PropertiesBuilder::new().headers(&copy.headers).build();
-        let escaped_key = node.escaped_own_key(copy.key.as_bytes());
+        let escaped_key = engine.escaped_own_key(copy.key.as_bytes());
         let message = NewMessage {
             exchange: TRACE_EXCHANGE,
             routing_key: RoutingKey::with_escaped(copy.key.as_bytes(), escaped_key.as_deref()),
@@ -50,18 +54,18 @@ pub(crate) fn publish(node: &Node, vhost: &VhostName, copies: impl IntoIterator<
             ..NewMessage::EMPTY
         };
         for history in &routed.histories {
-            node.histories.remember(node, vhost, history, &message);
+            engine.histories.remember(engine, vhost, history, &message);
         }
-        let route = Arc::new(Route::routed(node, vhost, &routed));
-        route.admit_internal(node, &message);
+        let route = Arc::new(Route::routed(engine, vhost, &routed));
+        route.admit_internal(engine, &message);
         let meta = EntryMeta {
             published_at: clock::now(),
             ..EntryMeta::default()
         };
-        route.send(node, &meta, &message, &mut turn, || Origin::Nobody);
+        route.send(engine, &meta, &message, &mut turn, || Origin::Nobody);
         if turn.is_full() {
-            turn.end(node);
+            turn.end(engine);
         }
     }
-    turn.end(node);
+    turn.end(engine);
 }

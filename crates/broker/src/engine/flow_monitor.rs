@@ -9,7 +9,7 @@ use broker_core::metadata::QueueId;
 use broker_core::{Millis, Timestamp, VhostName};
 use rustc_hash::FxHashSet;
 
-use super::Node;
+use super::Engine;
 use crate::base::clock;
 use crate::queue::Queue;
 use crate::resources::memory::{Pool, QueueMemory};
@@ -30,10 +30,13 @@ const NEAR_WATERMARK_PERCENT: u64 = 75;
 const KEPT_NEAR_WATERMARK_PERCENT: u64 = 15;
 
 /// Goes its rounds for as long as the node lives.
-pub(crate) async fn run(node: Weak<Node>) {
+pub(crate) async fn run(engine: Weak<Engine>) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let Some(step_stored) = node.upgrade().map(|node| node.pressure.step_stored.clone()) else {
+    let Some(step_stored) = engine
+        .upgrade()
+        .map(|engine| engine.pressure.step_stored.clone())
+    else {
         return;
     };
     loop {
@@ -42,18 +45,20 @@ pub(crate) async fn run(node: Weak<Node>) {
             _ = rounds.tick() => true,
             () = step_stored.notified() => false,
         };
-        let Some(node) = node.upgrade() else { return };
+        let Some(engine) = engine.upgrade() else {
+            return;
+        };
         if is_round {
-            node.look_at_machine();
-            node.patrol();
+            engine.look_at_machine();
+            engine.patrol();
         } else {
-            node.flow.alarms.look_at_memory();
-            node.page_out_near_watermark(0);
+            engine.flow.alarms.look_at_memory();
+            engine.page_out_near_watermark(0);
         }
     }
 }
 
-impl Node {
+impl Engine {
     fn patrol(&self) {
         let now = clock::now();
         self.police_memory(now);
@@ -67,14 +72,14 @@ impl Node {
             // Off the list first: whoever puts it on again meanwhile is not overlooked.
             self.flow.watched.lock().remove(&id);
             // Nobody is too late for room that is there.
-            queue.let_in(self);
-            if queue.gate.patrol(self, &queue, now) {
+            self.release_parked(&queue);
+            if self.expire_parked(&queue, now) {
                 self.flow.watch(id);
             }
-            queue.let_in(self);
+            self.release_parked(&queue);
         }
         for holder in self.flow.held_channels() {
-            holder.tick(self);
+            holder.tick(&self.flow);
         }
     }
 
@@ -209,14 +214,16 @@ impl Node {
         rationed.extend(queues.iter().map(|(queue, _)| queue.id));
         drop(rationed);
         for (queue, _) in queues {
-            queue.set_byte_credit(self, Some(share));
+            self.with_queue(queue, |after| {
+                queue.set_byte_credit(self, Some(share), after)
+            });
         }
     }
 
     fn end_rations(&self) {
         let rationed = std::mem::take(&mut *self.flow.rationed.lock());
         for queue in rationed.into_iter().filter_map(|id| self.queue(id)) {
-            queue.set_byte_credit(self, None);
+            self.with_queue(&queue, |after| queue.set_byte_credit(self, None, after));
         }
     }
 
@@ -255,7 +262,7 @@ impl Node {
     pub(crate) fn look_at_machine(&self) {
         self.flow.alarms.look_at_memory();
         self.give_back_memory(clock::now());
-        self.disk_space.look(self, clock::now());
+        self.check_disk_space(clock::now());
         self.tell_alarms_over();
     }
 
@@ -270,17 +277,19 @@ impl Node {
         {
             return;
         }
-        let (freed, node) = (Arc::clone(freed), self.me.clone());
+        let (freed, engine) = (Arc::clone(freed), self.weak_engine.clone());
         // The allocator waits for it, and this task with it.
         tokio::task::spawn_blocking(move || {
             let began = Instant::now();
             storage::give_back_freed_memory();
             let elapsed_ms = began.elapsed().as_millis() as u64;
-            let Some(node) = node.upgrade() else { return };
-            node.flow.alarms.look_at_memory();
-            let left = node.flow.alarms.memory_used();
+            let Some(engine) = engine.upgrade() else {
+                return;
+            };
+            engine.flow.alarms.look_at_memory();
+            let left = engine.flow.alarms.memory_used();
             freed.lock().gave_back(used, left);
-            node.tell_alarms_over();
+            engine.tell_alarms_over();
             tracing::debug!(
                 used,
                 left,
@@ -297,5 +306,15 @@ impl Node {
                 session.flow.alarm_over(&session.signals);
             }
         }
+    }
+
+    /// Sets or clears the disk alarm. Publishers are blocked no sooner than this is called.
+    pub(crate) fn check_disk_space(&self, now: Timestamp) {
+        match self.disk_space.check(&self.storage, &self.flow.alarms) {
+            Ok(true) => self.tell_alarms_over(),
+            Ok(false) => {}
+            Err(error) => self.fail(&error.to_string()),
+        }
+        self.disk_space.sample(&self.storage, now);
     }
 }

@@ -1,13 +1,11 @@
 //! A node out of service for a while: it lets no client in and leads no queue. It stays a member, so its logs go on.
 //!
-//! Knows what was asked for; must not know sockets, which watch [`Broker::admission`]. Forgotten when the node stops.
+//! Knows what was asked for; must not know sockets, which watch [`Broker::admission`](crate::Broker::admission). Forgotten when the node stops.
 // rabbitmq: rabbitmq-upgrade drain, revive; rabbitmqctl suspend_listeners, resume_listeners
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
-
-use super::Node;
 
 /// What operators asked for.
 pub(crate) struct Maintenance {
@@ -29,15 +27,9 @@ impl Maintenance {
     pub(crate) fn is_drained(&self) -> bool {
         self.is_drained.load(Ordering::Relaxed)
     }
-}
 
-impl Node {
     pub(crate) fn set_drained(&self, is_drained: bool) {
-        let own = &self.maintenance;
-        own.is_drained.store(is_drained, Ordering::Relaxed);
-        own.admission.send_replace(!is_drained);
-        for node in self.other_nodes() {
-            self.tell_maintenance(node);
-        }
+        self.is_drained.store(is_drained, Ordering::Relaxed);
+        self.admission.send_replace(!is_drained);
     }
 }

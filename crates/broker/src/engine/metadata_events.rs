@@ -6,28 +6,28 @@ use broker_core::metadata::MetadataEvent;
 use broker_core::refusal::Tenant;
 use broker_core::{Refusal, VhostName};
 
-use super::{Node, delayed};
+use super::{Engine, delayed};
 
-impl Node {
+impl Engine {
     /// Acts on what followed from a committed change.
     pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
         for event in events {
-            self.traffic.on_event(event);
-            self.events.metadata(event);
+            self.stats.traffic.on_event(event);
+            self.stats.events.metadata(event);
             match event {
                 MetadataEvent::QueueDeclared {
                     record,
                     created: true,
                 } => {
                     // Its time without use begins to count.
-                    self.declared(self.new_queue(record)).awake(self);
+                    self.awake(&self.declared(self.new_queue(record)));
                     self.retry_dead_letters(&record.vhost);
                 }
                 MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
                 MetadataEvent::QueueReconfigured { record } => {
                     if let Some(queue) = self.queue(record.id) {
-                        queue.reconfigure(self, &record.settings);
-                        queue.retry_dead_letters(self);
+                        self.reconfigure(&queue, &record.settings);
+                        self.with_queue(&queue, |after| queue.retry_dead_letters(self, after));
                     }
                 }
                 MetadataEvent::Bound {
@@ -43,7 +43,7 @@ impl Node {
                     created: true,
                 } => {
                     if let Some(store) = delayed::store(self, record) {
-                        self.declared(store).awake(self);
+                        self.awake(&self.declared(store));
                     }
                     self.retry_dead_letters(&record.vhost);
                 }
@@ -56,8 +56,8 @@ impl Node {
                 MetadataEvent::NodeJoined { .. }
                 | MetadataEvent::NodeForgotten { .. }
                 | MetadataEvent::ClusterIdAssigned => {
-                    if let Some(replication) = &self.replication {
-                        replication.refresh_nodes(self);
+                    if let Some(cluster) = self.cluster() {
+                        cluster.refresh_nodes();
                     }
                 }
                 MetadataEvent::UserDeleted { user } => {
@@ -89,8 +89,8 @@ impl Node {
                 session.is_vhost_deleted.store(true, Ordering::Release);
             }
         }
-        self.traffic.vhost_deleted(vhost);
-        self.incidents.forget_vhost(vhost);
+        self.stats.traffic.vhost_deleted(vhost);
+        self.stats.incidents.forget_vhost(vhost);
         let refusal = Refusal::VhostDeleted {
             vhost: vhost.clone(),
         };

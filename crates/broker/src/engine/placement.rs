@@ -5,20 +5,21 @@
 
 use broker_core::metadata::{MetadataChange, NodeId, QueueDeclaration};
 
-use super::Node;
+use super::Engine;
 
-impl Node {
+impl Engine {
     /// The declaration with its place; `None` for other changes.
-    pub(crate) fn placed(&self, change: &MetadataChange) -> Option<MetadataChange> {
+    ///
+    /// `groups_for` returns the number of groups to spread over, and the group if one is chosen.
+    pub(crate) fn placed(
+        &self,
+        change: &MetadataChange,
+        groups_for: impl FnOnce(&QueueDeclaration) -> (u32, Option<u32>),
+    ) -> Option<MetadataChange> {
         let MetadataChange::DeclareQueue(wanted) = change else {
             return None;
         };
-        let (groups, group) = match &self.replication {
-            Some(replication) => replication.groups_for(self, wanted),
-            // Groups spread the work of leading over nodes. Without others they would only cost a copy of a message for
-            // each group that it is routed to.
-            None => (1, wanted.group),
-        };
+        let (groups, group) = groups_for(wanted);
         let is_homeless = wanted.node == NodeId::default();
         Some(MetadataChange::DeclareQueue(QueueDeclaration {
             node: match is_homeless {

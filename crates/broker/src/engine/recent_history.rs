@@ -13,7 +13,7 @@ use broker_core::router::{LazyMessage, MessageView as _, RouteRequest, Routed, c
 use broker_core::{ExchangeName, VhostName};
 use dashmap::DashMap;
 
-use super::Node;
+use super::Engine;
 use super::route::Route;
 use super::transient::InlineTurn;
 use crate::base::clock;
@@ -39,13 +39,13 @@ impl Histories {
     /// The exchange has seen a message.
     pub(crate) fn remember(
         &self,
-        node: &Node,
+        engine: &Engine,
         vhost: &VhostName,
         exchange: &ExchangeName,
         message: &NewMessage<'_>,
     ) {
         let length = {
-            let metadata = node.metadata.read();
+            let metadata = engine.metadata.read();
             let found = metadata
                 .vhost(vhost)
                 .ok()
@@ -84,7 +84,7 @@ impl Histories {
     }
 
     /// A queue or an exchange was bound: it gets what went before.
-    pub(crate) fn tell(&self, node: &Node, vhost: &VhostName, binding: &Binding) {
+    pub(crate) fn tell(&self, engine: &Engine, vhost: &VhostName, binding: &Binding) {
         let key = (vhost.clone(), binding.source.clone());
         let Some(history) = self.by_exchange.get(&key) else {
             return;
@@ -101,31 +101,31 @@ impl Histories {
                 ..EntryMeta::default()
             };
             let message = blob.again();
-            let Some(routed) = replay_targets(node, vhost, binding, &blob) else {
+            let Some(routed) = replay_targets(engine, vhost, binding, &blob) else {
                 break;
             };
             for exchange in &routed.histories {
-                self.remember(node, vhost, exchange, &message);
+                self.remember(engine, vhost, exchange, &message);
             }
-            let route = Arc::new(Route::routed(node, vhost, &routed));
-            route.send_replies(node, &message);
-            route.send(node, &meta, &message, &mut turn, || Origin::Nobody);
+            let route = Arc::new(Route::routed(engine, vhost, &routed));
+            route.send_replies(engine, &message);
+            route.send(engine, &meta, &message, &mut turn, || Origin::Nobody);
             if turn.is_full() {
-                turn.end(node);
+                turn.end(engine);
             }
         }
-        turn.end(node);
+        turn.end(engine);
     }
 }
 
 /// Where a remembered message goes through a new binding. `None` when the destination is gone.
 fn replay_targets(
-    node: &Node,
+    engine: &Engine,
     vhost: &VhostName,
     binding: &Binding,
     blob: &Blob<'_>,
 ) -> Option<Routed> {
-    let metadata = node.metadata.read();
+    let metadata = engine.metadata.read();
     let vhost = metadata.vhost(vhost).ok()?;
     let mut routed = Routed::default();
     match &binding.destination {

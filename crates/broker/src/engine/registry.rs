@@ -4,39 +4,25 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::ExchangeName;
+use broker_core::channel::Verdict;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
 use storage::{StoreId, StreamId};
 
-use super::restore::{restore_batch, restore_queue};
-use super::{Node, delayed};
+use super::release::tell_parked;
+use super::{Engine, delayed};
 use crate::format::ids::stream_of;
-use crate::log::staging_of;
 use crate::queue::{Lane, Queue};
-use crate::replication::proxy::publish::AwayLane;
 use crate::resources::memory::QueueMemory;
 
-impl Node {
+impl Engine {
     /// A queue is declared. Messages for it may be here already.
     pub(crate) fn declared(&self, queue: Queue) -> Arc<Queue> {
         let queue = Arc::new(queue);
-        let Some(replication) = &self.replication else {
-            self.publish_queue(queue.clone());
-            return queue;
-        };
-        let checkpoint = replication.claim(queue.store()).unwrap_or_default();
-        restore_queue(self, &queue, checkpoint);
-        replication.take_early(queue.id, |batches| {
-            for early in batches {
-                let kept = restore_batch(self, &early, &mut |target| {
-                    (target == queue.id.0).then(|| queue.clone())
-                });
-                if let Err(error) = kept {
-                    tracing::error!(queue = %queue.name, %error, "failed to read a batch that arrived before its queue was declared");
-                }
-            }
-            self.publish_queue(queue.clone());
-        });
+        match self.cluster() {
+            Some(cluster) => cluster.publish_declared(&queue),
+            None => self.publish_queue(queue.clone()),
+        }
         queue
     }
 
@@ -57,8 +43,10 @@ impl Node {
         if let Some(away) = self.away_lane(record) {
             return away;
         }
+        let group = || record.group % self.group_count + 1;
         match (record.kind, record.durable) {
-            (QueueKind::Quorum, _) => Lane::Group(record.group % self.options.groups + 1),
+            (QueueKind::Quorum, _) if self.is_clustered() => Lane::Replicated(group()),
+            (QueueKind::Quorum, _) => Lane::Group(group()),
             (_, true) => Lane::Group(crate::log::LOCAL_LANE),
             (_, false) => Lane::Inline,
         }
@@ -66,17 +54,16 @@ impl Node {
 
     /// The lane to the node that a classic queue lives on, if that is another one.
     fn away_lane(&self, record: &QueueRecord) -> Option<Lane> {
-        let replication = self.replication.as_ref()?;
-        let here = record.lives_on(replication.core_node());
+        let hooks = self.cluster()?;
+        let here = record.lives_on(self.core_node());
         // 0: it is from before there was a cluster.
         if record.kind == QueueKind::Quorum || here || record.home.0 == 0 {
             return None;
         }
         // Numbers of nodes begin at 1, and have a bound (`NODES_MAX`).
-        let lane = self.options.groups + record.home.0 as u32;
+        let lane = self.group_count + record.home.0 as u32;
         self.groups.open_away(lane, || {
-            let away = AwayLane::new(self.me.clone(), cluster::NodeId(record.home.0));
-            staging_of(&self.me, lane, Arc::new(Arc::new(away)))
+            self.staging_of(lane, hooks.away_lane(cluster::NodeId(record.home.0)))
         });
         Some(Lane::Away(lane))
     }
@@ -85,7 +72,9 @@ impl Node {
     pub(crate) fn publish_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
         self.queues.insert(id, queue.clone());
-        self.note_limits(&queue);
+        if let Some(peers) = self.peers() {
+            peers.note_limits(&queue);
+        }
         // Last: one that was heard of and is not there counts as deleted.
         self.heard_of_queues_below(id.0 + 1);
     }
@@ -104,14 +93,19 @@ impl Node {
         self.dead_letters_held(id, false);
         if queue.holds_for.is_none() {
             let traffic = queue.with_state(|state| state.clients.traffic);
-            self.traffic.queue_deleted(queue.kind, traffic);
+            self.stats.traffic.queue_deleted(queue.kind, traffic);
         }
         queue.close(self);
-        self.cancel_attached(id);
-        queue.gate.close(self, &queue);
+        if let Some(cluster) = self.cluster() {
+            cluster.cancel_attached(id);
+        }
+        for parked in queue.gate.close(self, &queue) {
+            // As for messages that are routed to a queue that has just gone.
+            tell_parked(self, parked, Verdict::Stored);
+        }
         match queue.lane {
             Lane::Inline => self.storage.paged().drop_store(queue.store()),
-            Lane::Group(_) => self.storage.drop_store(queue.store()),
+            Lane::Group(_) | Lane::Replicated(_) => self.storage.drop_store(queue.store()),
             Lane::Away(_) => {}
         }
     }
@@ -147,8 +141,7 @@ impl Node {
     /// The queues of a replica group.
     pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<crate::queue::Queue>> {
         let mut queues = self.all_queues();
-        queues
-            .retain(|queue| matches!(queue.lane, Lane::Group(group) if stream_of(group) == stream));
+        queues.retain(|queue| queue.lane.group().map(stream_of) == Some(stream));
         queues
     }
 }

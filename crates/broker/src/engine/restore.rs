@@ -6,7 +6,7 @@ use std::sync::Arc;
 use broker_core::queue::{Entry, EntryId};
 use storage::{ReplayedRecord, StorageError};
 
-use super::Node;
+use super::Engine;
 use super::route::keeps;
 use crate::base::error::OpenError;
 use crate::format::batch::{Blob, Command, Commands};
@@ -14,15 +14,15 @@ use crate::format::checkpoint::Checkpoint;
 use crate::format::ids::entry_id;
 use crate::format::message_ref::{Batch, Content};
 use crate::queue::admission::Load;
-use crate::queue::{Lane, Queue, QueueState, resident};
+use crate::queue::{Queue, QueueState, resident};
 
 /// What the queue has in segments is left there until somebody needs it. Called before anybody can
 /// find the queue.
-pub(crate) fn restore_queue(node: &Node, queue: &Queue, checkpoint: Checkpoint) {
-    if !matches!(queue.lane, Lane::Group(_)) {
+pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: Checkpoint) {
+    if queue.lane.group().is_none() {
         return;
     }
-    queue.while_cold(|state| state.cool(node, queue, checkpoint));
+    queue.while_cold(|state| state.cool(engine, queue, checkpoint));
 }
 
 fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<Content>) {
@@ -39,7 +39,7 @@ fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<Content>) {
 /// Takes a batch in without any rule: what it says was decided when it was written. `live` answers
 /// the queue that a command is about, unless it is gone or has the batch already.
 pub(crate) fn restore_batch(
-    node: &Node,
+    engine: &Engine,
     record: &ReplayedRecord,
     live: &mut dyn FnMut(u64) -> Option<Arc<Queue>>,
 ) -> Result<(), OpenError> {
@@ -75,7 +75,8 @@ pub(crate) fn restore_batch(
                 blob_len,
             } => {
                 if publishes == 0 {
-                    node.ages
+                    engine
+                        .ages
                         .note(record.stream, record.index, meta.published_at);
                 }
                 let id = entry_id(record.index, publishes);
@@ -113,7 +114,7 @@ pub(crate) fn restore_batch(
                 let Some(queue) = live(queue) else {
                     continue;
                 };
-                forget(node, &queue, entries.iter())?;
+                forget(engine, &queue, entries.iter())?;
             }
             Command::HandedOut { queue, up_to_index } => {
                 let Some(queue) = live(queue) else {
@@ -144,7 +145,7 @@ pub(crate) fn restore_batch(
 }
 
 fn forget(
-    node: &Node,
+    engine: &Engine,
     queue: &Queue,
     entries: impl Iterator<Item = u64>,
 ) -> Result<(), StorageError> {
@@ -158,7 +159,10 @@ fn forget(
             let stored = matches!(content, Content::Stored(_));
             state.ledger.ended(id, stored);
             if let Some((tier, location)) = content.place() {
-                node.storage.tier(tier).release(queue.store(), &[*location]);
+                engine
+                    .storage
+                    .tier(tier)
+                    .release(queue.store(), &[*location]);
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use broker_core::time::Millis;
 use broker_core::{QueueName, VhostName};
 use smallvec::SmallVec;
 
-use super::Node;
+use super::Engine;
 use super::transient::InlineTurn;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::log::completion::Origin;
@@ -43,7 +43,7 @@ impl Route {
         for queue in queues {
             match queue.lane {
                 Lane::Inline => route.inline.push(queue),
-                Lane::Group(group) | Lane::Away(group) => {
+                Lane::Group(group) | Lane::Replicated(group) | Lane::Away(group) => {
                     route.add_to_group(group, queue.id.0);
                     route.grouped.push(queue);
                 }
@@ -53,11 +53,11 @@ impl Route {
     }
 
     /// The live queues of a routing decision, and the stores that hold the message back.
-    pub(crate) fn routed(node: &Node, vhost: &VhostName, routed: &Routed) -> Self {
-        let queues = routed.queues.iter().filter_map(|id| node.queue(*id));
+    pub(crate) fn routed(engine: &Engine, vhost: &VhostName, routed: &Routed) -> Self {
+        let queues = routed.queues.iter().filter_map(|id| engine.queue(*id));
         let mut route = Self::of(queues);
         if !routed.delays.is_empty() {
-            route.delays = delays(node, vhost, routed);
+            route.delays = delays(engine, vhost, routed);
         }
         if !routed.replies.is_empty() {
             route.replies.clone_from(&routed.replies);
@@ -90,21 +90,21 @@ impl Route {
 
     /// Hands the message to the clients that wait for it as a direct reply.
     #[inline]
-    pub(crate) fn send_replies(&self, node: &Node, message: &NewMessage<'_>) {
+    pub(crate) fn send_replies(&self, engine: &Engine, message: &NewMessage<'_>) {
         if self.has_replies() {
-            node.replies.deliver(node, &self.replies, message);
+            engine.replies.deliver(engine, &self.replies, message);
         }
     }
 
     /// As [`Route::send_replies`], unless an earlier attempt has sent them.
     pub(crate) fn send_replies_once(
         &self,
-        node: &Node,
+        engine: &Engine,
         message: &NewMessage<'_>,
         progress: &mut Progress,
     ) {
         if !progress.replied {
-            self.send_replies(node, message);
+            self.send_replies(engine, message);
             progress.replied = self.has_replies();
         }
     }
@@ -142,11 +142,11 @@ impl Route {
     ///
     /// A verdict does not say which queue refused. So a queue that can refuse or hold a message by itself is a part of
     /// its own; the others of a lane succeed or fail together, and share one copy.
-    pub(crate) fn parts(&self, node: &Node, progress: &Progress) -> Vec<Arc<Route>> {
+    pub(crate) fn parts(&self, engine: &Engine, progress: &Progress) -> Vec<Arc<Route>> {
         let mut parts: Vec<Route> = Vec::new();
         let mut lanes: Vec<(Lane, Vec<Arc<Queue>>)> = Vec::new();
         for queue in self.queues().filter(|queue| !progress.has(queue.id)) {
-            if can_refuse(node, queue) {
+            if can_refuse(engine, queue) {
                 parts.push(Route::of(std::iter::once(queue.clone())));
                 continue;
             }
@@ -174,9 +174,9 @@ impl Route {
 
     /// The names of the queues that a message goes to, also of those that live elsewhere, and its
     /// direct reply addresses.
-    pub(crate) fn queue_names(&self, node: &Node) -> Vec<String> {
+    pub(crate) fn queue_names(&self, engine: &Engine) -> Vec<String> {
         let grouped = self.groups.iter().flat_map(|(_, queues)| queues);
-        let grouped = grouped.filter_map(|id| node.queue(QueueId(*id)));
+        let grouped = grouped.filter_map(|id| engine.queue(QueueId(*id)));
         let queues = self.inline.iter().cloned().chain(grouped);
         let names = queues.map(|queue| queue.name.as_str().to_owned());
         names
@@ -185,22 +185,22 @@ impl Route {
     }
 
     /// Whether a publish of so many bytes may pass without asking the gates of its queues.
-    pub(crate) fn is_free(&self, node: &Node, body_bytes: usize) -> bool {
-        !node.flow.alarms.any()
-            && !node.flow.memory.must_look(body_bytes as u64)
+    pub(crate) fn is_free(&self, engine: &Engine, body_bytes: usize) -> bool {
+        !engine.flow.alarms.any()
+            && !engine.flow.memory.must_look(body_bytes as u64)
             && self.queues().all(|queue| queue.gate.is_free())
     }
 
     /// Lets a message of the broker's own into its queues, whatever they hold.
-    pub(crate) fn admit_internal(&self, node: &Node, message: &NewMessage<'_>) {
-        if self.is_free(node, message.body.len()) {
+    pub(crate) fn admit_internal(&self, engine: &Engine, message: &NewMessage<'_>) {
+        if self.is_free(engine, message.body.len()) {
             return;
         }
         for queue in self.queues() {
             let bytes = queue.logical_bytes(message.lengths());
             let load = Load::of(bytes, message.blob_len() as u64);
-            node.flow.memory.excuse(load.memory_bytes);
-            queue.gate.admit_internal(node, queue, load);
+            engine.flow.memory.excuse(load.memory_bytes);
+            queue.gate.admit_internal(engine, queue, load);
         }
     }
 
@@ -237,25 +237,25 @@ impl Route {
     /// Sends the message on its way; `origin` is asked once for each verdict to come.
     pub(crate) fn send(
         self: &Arc<Self>,
-        node: &Node,
+        engine: &Engine,
         meta: &EntryMeta,
         message: &NewMessage<'_>,
         turn: &mut InlineTurn,
         mut origin: impl FnMut() -> Origin,
     ) {
-        self.send_to_queues(node, meta, message, turn, &mut origin);
+        self.send_to_queues(engine, meta, message, turn, &mut origin);
         for (store, delay_ms) in &self.delays {
             let meta = EntryMeta {
                 expires_at: Some(meta.published_at + Millis(*delay_ms)),
                 ..*meta
             };
-            store.send_to_queues(node, &meta, message, turn, &mut origin);
+            store.send_to_queues(engine, &meta, message, turn, &mut origin);
         }
     }
 
     fn send_to_queues(
         self: &Arc<Self>,
-        node: &Node,
+        engine: &Engine,
         meta: &EntryMeta,
         message: &NewMessage<'_>,
         turn: &mut InlineTurn,
@@ -268,8 +268,9 @@ impl Route {
                 message,
                 logged: log::is_logged(*group, meta),
             };
-            node.groups
-                .publish(*group, &node.pressure, &publication, origin());
+            engine
+                .groups
+                .publish(*group, &engine.pressure, &publication, origin());
         }
         if !self.inline.is_empty() {
             turn.add(self, meta, message, origin());
@@ -278,8 +279,8 @@ impl Route {
 }
 
 /// Whether a queue has limits by which it refuses or holds a message that other queues of its lane take.
-fn can_refuse(node: &Node, queue: &Queue) -> bool {
-    let settings = node.settings_of(queue);
+fn can_refuse(engine: &Engine, queue: &Queue) -> bool {
+    let settings = engine.settings_of(queue);
     let is_limited = settings.max_length.is_some() || settings.max_length_bytes.is_some();
     let refuses = matches!(
         settings.overflow,
@@ -289,14 +290,14 @@ fn can_refuse(node: &Node, queue: &Queue) -> bool {
 }
 
 /// The stores of the delayed exchanges that hold a message back.
-fn delays(node: &Node, vhost: &VhostName, routed: &Routed) -> SmallVec<[(Arc<Route>, u64); 1]> {
-    let metadata = node.metadata.read();
+fn delays(engine: &Engine, vhost: &VhostName, routed: &Routed) -> SmallVec<[(Arc<Route>, u64); 1]> {
+    let metadata = engine.metadata.read();
     let Ok(vhost) = metadata.vhost(vhost) else {
         return SmallVec::new();
     };
     let delays = routed.delays.iter().filter_map(|(exchange, delay_ms)| {
         let store = vhost.exchange(exchange.as_str())?.record().delay_store?;
-        let store = Route::of(std::iter::once(node.queue(store)?));
+        let store = Route::of(std::iter::once(engine.queue(store)?));
         Some((Arc::new(store), *delay_ms))
     });
     delays.collect()

@@ -10,7 +10,7 @@ use broker_core::router::{
 use broker_core::{ExchangeName, Refusal, VhostName};
 use smallvec::SmallVec;
 
-use super::Node;
+use super::Engine;
 use super::route::Route;
 use crate::base::limits::ROUTES_CACHED_MAX;
 use crate::base::names::is_same_name;
@@ -37,13 +37,13 @@ impl RouteCache {
     /// The exchange is missing or internal, or a carbon-copy header is no array.
     pub(crate) fn route(
         &mut self,
-        node: &Node,
+        engine: &Engine,
         vhost: &VhostName,
         exchange: &str,
         routing_key: &[u8],
         properties: Properties<'_>,
     ) -> Result<Arc<Route>, Refusal> {
-        self.forget_if_outdated(node);
+        self.forget_if_outdated(engine);
         let message = LazyMessage::new(properties);
         let headers = has_carbon_copies(properties).then(|| message.headers());
         let extra_keys = match headers.flatten() {
@@ -55,7 +55,7 @@ impl RouteCache {
             Err(fault) => {
                 // A fault of the exchange is told first.
                 let request = RouteRequest::publish(exchange, routing_key, &message);
-                self.find(node, vhost, &request)?;
+                self.find(engine, vhost, &request)?;
                 return Err(fault);
             }
         };
@@ -70,7 +70,7 @@ impl RouteCache {
             seed: rand::random(),
             ..RouteRequest::publish(exchange, routing_key, &message)
         };
-        let route = self.find(node, vhost, &request)?;
+        let route = self.find(engine, vhost, &request)?;
         // A queue is in the metadata a moment before it lives, and no new version tells of that.
         let is_whole = route.copies() == self.routed.queues.len() as u64;
         if self.routed.cacheable && is_whole && extra_keys.is_empty() {
@@ -94,32 +94,37 @@ impl RouteCache {
 
     fn find(
         &mut self,
-        node: &Node,
+        engine: &Engine,
         vhost: &VhostName,
         request: &RouteRequest<'_>,
     ) -> Result<Arc<Route>, Refusal> {
-        let metadata = node.metadata.read();
+        let metadata = engine.metadata.read();
         metadata.vhost(vhost)?.route(request, &mut self.routed)?;
         drop(metadata);
-        let exchange = self.counters(node, vhost, request.exchange);
-        let route = Route::routed(node, vhost, &self.routed);
+        let exchange = self.counters(engine, vhost, request.exchange);
+        let route = Route::routed(engine, vhost, &self.routed);
         Ok(Arc::new(route.through_exchange(exchange)))
     }
 
     /// The counters of an exchange; those of the last one are at hand.
-    fn counters(&mut self, node: &Node, vhost: &VhostName, exchange: &str) -> Arc<ExchangeTraffic> {
+    fn counters(
+        &mut self,
+        engine: &Engine,
+        vhost: &VhostName,
+        exchange: &str,
+    ) -> Arc<ExchangeTraffic> {
         if let Some((last, counters)) = &self.last_counters
             && is_same_name(&**last, exchange)
         {
             return counters.clone();
         }
-        let counters = node.traffic.exchanges.of(vhost, exchange);
+        let counters = engine.stats.traffic.exchanges.of(vhost, exchange);
         self.last_counters = Some((exchange.into(), counters.clone()));
         counters
     }
 
-    fn forget_if_outdated(&mut self, node: &Node) {
-        let version = node.metadata.version();
+    fn forget_if_outdated(&mut self, engine: &Engine) {
+        let version = engine.metadata.version();
         if self.version != version {
             self.clear();
             self.version = version;

@@ -8,7 +8,7 @@ use broker_core::channel::Verdict;
 use broker_core::queue::EntryId;
 
 use super::route::Route;
-use super::{Node, complete};
+use super::{Engine, complete};
 use crate::base::clock;
 use crate::format::batch::{self, BlobPlace, EntryMeta, NewMessage};
 use crate::format::message_ref::Batch;
@@ -70,7 +70,7 @@ impl InlineTurn {
     }
 
     /// Puts the messages into their queues and tells their publishers.
-    pub(crate) fn end(&mut self, node: &Node) {
+    pub(crate) fn end(&mut self, engine: &Engine) {
         if self.rows.is_empty() {
             return;
         }
@@ -92,19 +92,20 @@ impl InlineTurn {
                     meta: &row.meta,
                     blobs: &self.blobs[row.messages.clone()],
                 });
-                let base = queue.enqueue(node, now, &batch, rows, &mut after);
+                let base = queue.enqueue(engine, now, &batch, rows, &mut after);
                 let last = EntryId(base + (end - first) as u64 - 1);
-                node.leftovers
+                engine
+                    .leftovers
                     .note(&batch, queue.id, EntryId(base), last, now);
                 let refused = after.refused.iter();
                 rejected.extend(refused.map(|id| first + (id.0 - base) as usize));
-                node.carry_out(queue, after);
+                engine.carry_out(queue, after);
             }
         }
         rejected.sort_unstable();
         self.rows.clear();
         self.blobs.clear();
-        complete::tell(node, &self.origins, |at| {
+        complete::tell(engine, &self.origins, |at| {
             match rejected.binary_search(&at) {
                 Ok(_) => Verdict::Rejected,
                 Err(_) => Verdict::Stored,

@@ -2,14 +2,12 @@
 //! wait for them. `client::unacked_quota` keeps the counts.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use broker_core::Refusal;
 use broker_core::queue::{ConsumerId, Pause};
 use broker_core::refusal::Tenant;
-use smallvec::SmallVec;
 
-use super::Node;
+use super::Engine;
 use crate::client::channel_state::Holder;
 use crate::client::connection_state::SessionShared;
 use crate::client::unacked_quota::{Counts, InHand, Waiter};
@@ -17,18 +15,18 @@ use crate::queue::Queue;
 
 /// The place of a message that is being fetched.
 pub(crate) struct Fetching {
-    node: Arc<Node>,
+    engine: Arc<Engine>,
     holder: Arc<Holder>,
 }
 
 impl Drop for Fetching {
     fn drop(&mut self) {
         self.holder.deliveries.lock().arrived(1);
-        self.node.room_in_hand(&self.holder);
+        self.engine.room_in_hand(&self.holder);
     }
 }
 
-impl Node {
+impl Engine {
     /// Takes a place for a message that a channel wants to fetch.
     ///
     /// # Errors
@@ -47,8 +45,8 @@ impl Node {
             self.room_in_hand(holder);
             return Err(full.refusal());
         }
-        let (node, holder) = (self.clone(), holder.clone());
-        Ok(Some(Fetching { node, holder }))
+        let (engine, holder) = (self.clone(), holder.clone());
+        Ok(Some(Fetching { engine, holder }))
     }
 
     fn counts_of(&self, holder: &Holder) -> Counts {
@@ -67,7 +65,7 @@ impl Node {
     /// Those who wait at these counts go on, where there is room.
     pub(crate) fn wake_waiting(&self, counts: &[Arc<InHand>]) {
         for count in counts {
-            count.wake(self);
+            self.wake(count);
         }
     }
 
@@ -83,14 +81,16 @@ impl Node {
         let Some(full) = counts.iter().find(|count| !count.has_room()) else {
             return;
         };
-        self.pause_away(queue, consumer, Pause::TENANT);
+        if let Some(cluster) = self.cluster() {
+            cluster.pause_away(queue, consumer, Pause::TENANT);
+        }
         let waiter = Waiter {
-            queue: queue.clone(),
+            queue: queue.id,
             consumer,
             holder: holder.id,
         };
-        full.wait(self, waiter);
-        full.wake(self);
+        full.wait(waiter, |id| self.has_queue(id));
+        self.wake(full);
     }
 
     /// A consumer that is gone waits no more.
@@ -127,9 +127,7 @@ impl Node {
     /// that may go on do.
     pub(crate) fn in_hand_limits_changed(&self, tenant: &Tenant) {
         let limit = self.metadata.read().unacked_limit(tenant);
-        let count = self.in_hand.counts.lock().get(tenant).cloned();
-        let before = count.map(|count| count.limit.load(Ordering::SeqCst));
-        if before == limit {
+        if self.in_hand.limit_of(tenant) == limit {
             return;
         }
         for session in &self.sessions {
@@ -144,32 +142,22 @@ impl Node {
             let holders = session.channels.lock().clone();
             holders.iter().for_each(|holder| self.share_out(holder));
         }
-        self.in_hand.set_limit(tenant, limit, self);
+        if let Some(count) = self.in_hand.set_limit(tenant, limit) {
+            self.wake(&count);
+        }
     }
 
     /// Puts a channel's deliveries into the counts that its user and vhost have now.
     fn share_out(&self, holder: &Holder) {
-        // Under the table's lock, so that whoever comes later has read later.
-        let mut table = self.in_hand.counts.lock();
         let SessionShared { options, .. } = &*holder.session;
-        let limits: SmallVec<[_; 2]> = {
+        self.in_hand.assign(holder, || {
             let metadata = self.metadata.read();
             let limits = metadata.unacked_limits(&options.user, &options.vhost);
             limits.collect()
-        };
-        let counts = limits.into_iter().map(|(tenant, limit)| {
-            let count = table
-                .entry(tenant)
-                .or_insert_with_key(|tenant| Arc::new(InHand::new(tenant.clone(), limit)));
-            count.limit.store(limit, Ordering::SeqCst);
-            count.clone()
         });
-        let counts: Counts = counts.collect();
-        self.in_hand.known.store(table.len(), Ordering::Release);
-        let mut deliveries = holder.deliveries.lock();
-        if deliveries.open {
-            let in_hand = deliveries.unacked.in_hand();
-            deliveries.share.replace(counts, in_hand);
-        }
+    }
+
+    fn wake(&self, count: &InHand) {
+        count.wake(|queue, consumer| self.resume_by_id(queue, consumer, Pause::TENANT));
     }
 }

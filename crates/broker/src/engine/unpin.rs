@@ -12,7 +12,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use parking_lot::Mutex;
 
-use super::Node;
+use super::Engine;
 use crate::format::message_ref::{Batch, Content};
 use crate::queue::QueueState;
 
@@ -64,11 +64,11 @@ impl Leftovers {
     }
 
     /// Looks at some batches that are old enough.
-    pub(crate) fn sweep(&self, node: &Node, now: Timestamp) {
+    pub(crate) fn sweep(&self, engine: &Engine, now: Timestamp) {
         for _ in 0..SLICE {
             let next = self.0.lock().pop_front_if(|next| next.due <= now);
             let Some(mut next) = next else { return };
-            if next.detach(node) {
+            if next.detach(engine) {
                 next.due = Timestamp(now.0 + AGE_MIN_MS);
                 self.0.lock().push_back(next);
             }
@@ -78,11 +78,11 @@ impl Leftovers {
 
 impl Watched {
     /// Gives the survivors bytes of their own if they are few; answers whether to look again later.
-    fn detach(&self, node: &Node) -> bool {
+    fn detach(&self, engine: &Engine) -> bool {
         let Some(batch) = self.batch.upgrade() else {
             return false;
         };
-        let Some(queue) = node.queue(self.queue) else {
+        let Some(queue) = engine.queue(self.queue) else {
             return false;
         };
         queue.with_state(|state| {
@@ -120,47 +120,19 @@ impl Watched {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use std::sync::Arc;
-
-    use amqp::Table;
-    use broker_core::metadata::{NodeId, QueueRecord};
-    use broker_core::settings::QueueKind;
-    use broker_core::{QueueName, VhostName};
-
+mod tests {
     use super::*;
+    use crate::engine::testing::{self, transient_queue};
     use crate::format::batch::{BlobPlace, EntryMeta};
     use crate::queue::{After, Arrivals};
-    use crate::{Broker, BrokerOptions};
 
     const BODY_BYTES: u32 = 1 << 10;
 
-    pub(crate) fn transient_queue() -> QueueRecord {
-        QueueRecord {
-            id: QueueId(7),
-            vhost: VhostName::new("/"),
-            name: QueueName::new("q"),
-            kind: QueueKind::Classic,
-            durable: false,
-            exclusive_owner: None,
-            declared_by: None,
-            auto_delete: false,
-            arguments: Table::default(),
-            group: 0,
-            home: NodeId(0),
-            policy: None,
-            operator_policy: None,
-            settings: Arc::default(),
-        }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn few_survivors_of_a_batch_give_it_back_and_many_do_not() {
+    #[test]
+    fn few_survivors_of_a_batch_give_it_back_and_many_do_not() {
         let dir = tempfile::tempdir().expect("a folder");
-        let broker = Broker::open(BrokerOptions::new(dir.path())).await;
-        let broker = broker.expect("an empty folder opens");
-        let node = broker.node();
-        let queue = node.declared(node.new_queue(&transient_queue()));
+        let engine = &testing::engine(dir.path());
+        let queue = engine.declared(engine.new_queue(&transient_queue()));
         let batch = Arc::new(Batch {
             bytes: (0..64 * BODY_BYTES)
                 .map(|n| (n / BODY_BYTES) as u8)
@@ -180,14 +152,14 @@ pub(crate) mod tests {
         };
         let now = Timestamp(1_000);
         let base = queue.enqueue(
-            node,
+            engine,
             now,
             &batch,
             [arrivals].into_iter(),
             &mut After::default(),
         );
         let (first, last) = (EntryId(base), EntryId(base + 63));
-        node.leftovers.note(&batch, queue.id, first, last, now);
+        engine.leftovers.note(&batch, queue.id, first, last, now);
         let weak = Arc::downgrade(&batch);
         drop(batch);
         let forget = |ids: std::ops::Range<u64>| {
@@ -195,7 +167,7 @@ pub(crate) mod tests {
             queue.with_state(|state| state.machine.forget(&ids, &mut Vec::new()));
         };
         forget(0..10);
-        let sweep = |at_ms: u64| node.leftovers.sweep(node, Timestamp(1_000 + at_ms));
+        let sweep = |at_ms: u64| engine.leftovers.sweep(engine, Timestamp(1_000 + at_ms));
         sweep(AGE_MIN_MS - 1);
         sweep(AGE_MIN_MS);
         assert_eq!(weak.strong_count(), 54, "more than half of it lives");
@@ -215,6 +187,5 @@ pub(crate) mod tests {
             panic!("it has bytes of its own: {kept:?}");
         };
         assert_eq!(batch.bytes[..len as usize], [63; BODY_BYTES as usize]);
-        broker.shutdown().await.expect("it stops");
     }
 }

@@ -2,7 +2,7 @@
 //! went, and the state of a queue in a few bytes.
 
 use std::ops::Range;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use amqp::Properties;
 use broker_core::metadata::QueueId;
@@ -11,26 +11,26 @@ use cluster::CommitShards;
 use storage::{Ends, FileId, LiveItem, Location, Owner, StoreId, StreamId, Tier};
 
 use crate::base::clock;
-use crate::engine::Node;
 use crate::engine::route::keeps;
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch::Blob;
 use crate::format::ids::{METADATA_STORE, entry_id, first_id_after, stream_of};
 use crate::format::message_ref::{Content, LoadedBlob};
 use crate::log::Commitment;
-use crate::queue::{Lane, Queue};
+use crate::queue::Queue;
 use crate::resources::memory::ENTRY_BYTES;
+use crate::session::node::{Node, WeakNode};
 
 /// Items handed to the flush at once; the queue's lock is held for no longer.
 const LIVE_ITEMS_SLICE: usize = 1_000;
 
 pub(crate) struct StoreOwner {
-    node: Weak<Node>,
+    node: WeakNode,
     commits: Arc<CommitShards>,
 }
 
 impl StoreOwner {
-    pub(crate) fn new(node: Weak<Node>, commits: Arc<CommitShards>) -> Self {
+    pub(crate) fn new(node: WeakNode, commits: Arc<CommitShards>) -> Self {
         Self { node, commits }
     }
 
@@ -86,7 +86,7 @@ fn add_ended(
     file: Option<FileId>,
     out: &mut Vec<LiveItem>,
 ) {
-    let Lane::Group(group) = queue.lane else {
+    let Some(group) = queue.lane.group() else {
         return;
     };
     let live = out.len();
@@ -111,7 +111,7 @@ impl Owner for StoreOwner {
             && node
                 .replication
                 .as_ref()
-                .is_none_or(|replication| replication.has_applied(&node, file))
+                .is_none_or(|replication| replication.has_applied(file))
     }
 
     fn applies_by_writing(&self) -> bool {
@@ -126,15 +126,15 @@ impl Owner for StoreOwner {
         };
         let queue = self
             .queue(store)
-            .filter(|queue| node.replicates(queue.lane))?;
-        let Lane::Group(group) = queue.lane else {
+            .filter(|queue| queue.lane.is_replicated())?;
+        let Some(group) = queue.lane.group() else {
             return None;
         };
         // Whoever has its lock may have released a place and not told the group yet.
         queue.while_cold(|state| queue.tell_gone(&node, state));
         let (lot, node) = (node.groups.open_ends(group)?, self.node.clone());
         let is_committed =
-            move |node: Arc<Node>| node.groups.commitment(group, lot) == Commitment::Committed;
+            move |node: Node| node.groups.commitment(group, lot) == Commitment::Committed;
         Some(Box::new(move || node.upgrade().is_some_and(is_committed)))
     }
 
@@ -157,7 +157,7 @@ impl Owner for StoreOwner {
         let Some(queue) = self.queue(store) else {
             return;
         };
-        let Lane::Group(group) = queue.lane else {
+        let Some(group) = queue.lane.group() else {
             return;
         };
         let Some((first, last)) = node.files.indexes(file, stream_of(group)) else {
@@ -210,7 +210,7 @@ impl Owner for StoreOwner {
             (unwanted, room)
         });
         if room {
-            queue.let_in(&node);
+            node.release_parked(&queue);
         }
         unwanted
     }
@@ -232,10 +232,7 @@ impl Owner for StoreOwner {
         let Some(queue) = self.queue(store) else {
             return 0;
         };
-        let is_replicated = self
-            .node
-            .upgrade()
-            .is_some_and(|node| node.replicates(queue.lane));
+        let is_replicated = queue.lane.is_replicated();
         queue.with_state(|state| {
             let mut kept_bytes = 0;
             let first = state.machine.live_from(EntryId(0)).find(|entry| {
@@ -282,10 +279,10 @@ impl Owner for StoreOwner {
         if let Some(replication) = &node.replication
             && crate::format::ids::stream_of_control(store).is_some()
         {
-            return replication.checkpoint(&node.files, store, out);
+            return replication.checkpoint(store, out);
         }
         let queue = self.queue(store)?;
-        let Lane::Group(group) = queue.lane else {
+        let Some(group) = queue.lane.group() else {
             return None;
         };
         // How far the flushed file goes: what is in later files is replayed from them.
@@ -313,7 +310,7 @@ impl Owner for StoreOwner {
         if let Some(node) = self.node.upgrade() {
             node.files.forget(file);
             if let Some(replication) = &node.replication {
-                replication.released(&node.files);
+                replication.released();
             }
         }
     }
@@ -322,15 +319,13 @@ impl Owner for StoreOwner {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::testing;
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_message_that_is_stored_again_survives_although_its_earlier_copy_was_dead() {
+    #[test]
+    fn a_message_that_is_stored_again_survives_although_its_earlier_copy_was_dead() {
         let dir = tempfile::tempdir().expect("a directory");
-        let broker = crate::Broker::open(crate::BrokerOptions::new(dir.path())).await;
-        let broker = broker.expect("an empty directory opens");
-        let queue = broker
-            .node()
-            .new_queue(&crate::engine::unpin::tests::transient_queue());
+        let engine = testing::engine(dir.path());
+        let queue = engine.new_queue(&testing::transient_queue());
         let id = entry_id(41, 0);
         let location = |offset| Location {
             segment: 1,
@@ -356,6 +351,5 @@ mod tests {
         let checkpoint =
             crate::format::checkpoint::Checkpoint::read(&checkpoint).expect("it reads back");
         assert!(!checkpoint.is_dead(id.0));
-        broker.shutdown().await.expect("it stops");
     }
 }

@@ -12,11 +12,12 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use storage::{Recovery, Replayed, ReplayedRecord, StoreId};
 
 use crate::base::error::OpenError;
+use crate::engine::delayed;
 use crate::engine::restore::{restore_batch, restore_queue};
-use crate::engine::{Node, delayed};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_of_control};
 use crate::queue::Queue;
+use crate::session::node::Node;
 
 /// What is known of the stores before the journal is read.
 struct Stores {
@@ -67,14 +68,14 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     let control = recovery.checkpoint(control_store(METADATA_STREAM))?;
     match &node.replication {
         None if control.is_some() => return Err(OpenError::Clustered),
-        Some(replication) => replication.prepare(&recovery, &node.options)?,
+        Some(replication) => replication.prepare(&recovery)?,
         None => {}
     }
     let has_metadata = checkpoint.is_some();
     if let Some(checkpoint) = checkpoint {
         node.metadata.restore(&checkpoint.blob)?;
         if let Some(replication) = &node.replication {
-            replication.refresh_nodes(node);
+            replication.refresh_nodes();
         }
     }
     node.warming.begin(node.storage.segments().segment_count());
@@ -105,7 +106,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     for id in &stores.reconfigured {
         let record = node.metadata.read().queue_by_id(*id).cloned();
         if let (Some(queue), Some(record)) = (node.queue(*id), record) {
-            queue.reconfigure(node, &record.settings);
+            node.reconfigure(&queue, &record.settings);
         }
     }
     if let Some(replication) = &node.replication {
@@ -134,9 +135,9 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
 
 /// A queue of a group that this node does not run would be lost silently.
 fn in_a_group_of_ours(node: &Node, record: &QueueRecord) -> Result<(), OpenError> {
-    if record.kind == QueueKind::Quorum && record.group >= node.options.groups {
+    if record.kind == QueueKind::Quorum && record.group >= node.group_count {
         return Err(OpenError::FewerGroups {
-            configured: node.options.groups,
+            configured: node.group_count,
             needed: record.group + 1,
         });
     }
@@ -149,7 +150,7 @@ fn replay_record(
     record: ReplayedRecord,
 ) -> Result<(), OpenError> {
     if let Some(replication) = &node.replication
-        && replication.replay(&node.files, &record)?
+        && replication.replay(&record)?
     {
         return Ok(());
     }
@@ -177,7 +178,7 @@ fn live(node: &Node, stores: &Stores, record: &ReplayedRecord, queue: u64) -> Op
     match found {
         _ if record.index <= stores.covered(StoreId(queue)) => None,
         // In a cluster the news of it may be an entry that is still to be applied.
-        None => node.replication.as_ref()?.early(node, id, record),
+        None => node.replication.as_ref()?.early(id, record),
         found => found,
     }
 }

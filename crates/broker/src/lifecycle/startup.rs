@@ -1,21 +1,21 @@
 //! What a node is waiting for while it starts, for the HTTP listeners to report.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
-use crate::engine::Node;
+use crate::session::node::{Node, WeakNode};
 
 /// A view of a node that `Broker::open_observed` has not returned yet. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Startup(Arc<OnceLock<Weak<Node>>>);
+pub struct Startup(Arc<OnceLock<WeakNode>>);
 
 impl Startup {
-    pub(crate) fn recovered(&self, node: &Arc<Node>) {
-        self.0.get_or_init(|| Arc::downgrade(node));
+    pub(crate) fn recovered(&self, node: &Node) {
+        self.0.get_or_init(|| node.downgrade());
     }
 
     /// Says in one line what the node is waiting for.
     pub fn describe(&self) -> String {
-        let node = self.0.get().and_then(Weak::upgrade);
+        let node = self.0.get().and_then(WeakNode::upgrade);
         let Some(replication) = node.as_ref().and_then(|node| node.replication.as_ref()) else {
             return "the node is starting: it is recovering its data".to_owned();
         };

@@ -4,7 +4,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
-use std::sync::Weak;
 
 use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
@@ -40,11 +39,7 @@ impl StoredState {
         // An interrupted conversion leaves an identity beside standalone checkpoints.
         let has_checkpoints = dir.join("checkpoints").exists();
         Self {
-            metadata: MetadataStore::new(
-                BrokerOptions::new(dir).fresh_metadata(),
-                Weak::new(),
-                None,
-            ),
+            metadata: MetadataStore::new(BrokerOptions::new(dir).fresh_metadata(), None),
             metadata_readable: true,
             is_clustered: dir.join(IDENTITY).exists() && !has_checkpoints,
             voters: HashMap::new(),

@@ -6,15 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use cluster::NodeId;
 use parking_lot::Mutex;
 
 use super::Lot;
 use super::republish_progress::Progress;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
-use crate::replication::proxy::publish::AwayReceipt;
-use crate::stats::incidents::HeldBecause;
 
 /// Who is told what became of a message.
 pub(crate) enum Origin {
@@ -36,26 +32,20 @@ pub(crate) enum Origin {
         /// The queues and stores that the verdict is about.
         targets: Box<[QueueId]>,
     },
-    /// A publish of another node's client.
-    Away {
-        receipt: Arc<AwayReceipt>,
-        /// Its place among the messages of the other node's batch.
-        place: u32,
-    },
-    /// A node that wants to know when what it has settled is in the log.
-    Mark {
-        from: NodeId,
-        group: u32,
-        mark: u64,
-        /// How often this node had ceased to lead the group by then.
-        falls: u64,
-    },
+    /// A request of a cluster member, and the position of the message in that request.
+    Peer(Arc<dyn PeerReceipt>, u32),
     /// Ends of messages, which are no message themselves.
     Ends(Lot),
     /// A dead letter that has left its source.
     Letter,
     /// Nobody waits.
     Nobody,
+}
+
+/// Collects the verdicts that a cluster member waits for.
+pub(crate) trait PeerReceipt: Send + Sync {
+    /// Takes the verdict on the message at this position of the request.
+    fn complete(&self, position: u32, verdict: Verdict);
 }
 
 impl Origin {
@@ -100,8 +90,7 @@ impl Origin {
                 holder.session.departed(self.messages() as u64);
             }
             Origin::DeadLetter { .. }
-            | Origin::Away { .. }
-            | Origin::Mark { .. }
+            | Origin::Peer(..)
             | Origin::Ends(_)
             | Origin::Letter
             | Origin::Nobody => {}
@@ -140,10 +129,10 @@ impl CommitReceipt {
 
 /// An at-least-once dead letter on its way to its targets.
 pub(crate) struct DeadLetterReceipt {
-    queue: QueueId,
-    entry: EntryId,
+    pub(crate) queue: QueueId,
+    pub(crate) entry: EntryId,
     /// What was achieved before this attempt.
-    progress: Progress,
+    pub(crate) progress: Progress,
     /// The targets that have taken it in this attempt.
     taken: Mutex<Vec<QueueId>>,
     open: AtomicU32,
@@ -162,24 +151,19 @@ impl DeadLetterReceipt {
         }
     }
 
-    pub(crate) fn verdict(&self, node: &Node, targets: &[QueueId], verdict: Verdict) {
+    /// Takes the verdict of these targets. Returns whether it was the last one.
+    pub(crate) fn add_verdict(&self, targets: &[QueueId], verdict: Verdict) -> bool {
         match verdict {
             Verdict::Stored => self.taken.lock().extend_from_slice(targets),
             Verdict::Rejected => self.rejected.store(true, Ordering::Release),
         }
-        if self.open.fetch_sub(1, Ordering::AcqRel) > 1 {
-            return;
-        }
-        let Some(queue) = node.queue(self.queue) else {
-            return;
-        };
-        if !self.rejected.load(Ordering::Acquire) {
-            return queue.dead_lettered(node, self.entry, Ok(()));
-        }
-        // First, since the retry may follow at once.
-        let taken = std::mem::take(&mut *self.taken.lock());
-        queue.note_progress(node, self.entry, self.progress.clone(), &taken);
-        queue.dead_lettered(node, self.entry, Err(HeldBecause::Refused));
+        self.open.fetch_sub(1, Ordering::AcqRel) <= 1
+    }
+
+    /// If any target rejected the message, returns those that took it.
+    pub(crate) fn take_partial_result(&self) -> Option<Vec<QueueId>> {
+        let is_rejected = self.rejected.load(Ordering::Acquire);
+        is_rejected.then(|| std::mem::take(&mut *self.taken.lock()))
     }
 }
 

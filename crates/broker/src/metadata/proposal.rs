@@ -12,12 +12,12 @@ use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueGone, QueueId};
 use cluster::Staging;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
 use super::{Answer, Answered, Waiting, stage_asked};
 use crate::base::limits::METADATA_MS_MAX;
-use crate::engine::Node;
 
 /// How soon a probe that nobody took is sent again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -42,6 +42,7 @@ pub(crate) struct Asking {
     pub(super) node: u64,
     /// By ticket; two at most for each change that somebody waits for.
     open: Mutex<HashMap<u64, UnboundedSender<Fate>>>,
+    runtime: Option<Handle>,
 }
 
 /// One time that something was staged.
@@ -71,18 +72,19 @@ impl Asking {
         Self {
             node,
             open: Mutex::default(),
+            runtime: Handle::try_current().ok(),
         }
     }
 
     /// Asks for a change, which comes with its written form. Answers within [`METADATA_MS_MAX`].
     pub(super) fn ask(
         self: &Arc<Self>,
-        node: &Node,
         staging: &Arc<Staging<Waiting>>,
         (change, written): (&MetadataChange, Vec<u8>),
+        has_majority: bool,
         answer: Answer,
     ) {
-        let Some(runtime) = &node.runtime else { return };
+        let Some(runtime) = &self.runtime else { return };
         let mut request = Request {
             asking: self.clone(),
             staging: staging.clone(),
@@ -93,7 +95,7 @@ impl Asking {
             ),
             was_sent: false,
         };
-        let has_majority = node.is_up_to_date();
+
         runtime.spawn(async move {
             let patience = Duration::from_millis(METADATA_MS_MAX);
             let answered = timeout(patience, request.pursue(has_majority))

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use broker_core::queue::{Effect, Effects, EntryId, HolderId, TimedOut, TimeoutAction};
 
+use super::context::QueueContext;
 use super::{After, Queue, QueueState};
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 use crate::format::message_ref::Content;
 use crate::stats::incidents::IncidentKind;
 
@@ -15,7 +15,7 @@ impl Queue {
     /// messages go out again under others.
     pub(super) fn withdraw_late(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &QueueState,
         effects: &Effects<Content>,
     ) {
@@ -23,7 +23,9 @@ impl Queue {
             let Effect::TimedOut(late) = effect else {
                 continue;
             };
-            node.tell_late(self.id, late);
+            if let Some(peers) = context.peers() {
+                peers.tell_late(self.id, late);
+            }
             if late.action == TimeoutAction::CloseChannel {
                 continue;
             }
@@ -60,13 +62,17 @@ impl Queue {
     }
 
     /// Pushes the deadline of a delivery back. Answers whether the channel holds it.
-    pub(crate) fn extend(self: &Arc<Self>, node: &Node, holder: HolderId, entry: EntryId) -> bool {
+    pub(crate) fn extend(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        holder: HolderId,
+        entry: EntryId,
+        after: &mut After,
+    ) -> bool {
         let mut extended = false;
-        let mut after = After::default();
-        self.act(node, &mut after, |machine, now, _| {
+        self.act(context, after, |machine, now, _| {
             extended = machine.extend(now, holder, entry);
         });
-        node.carry_out(self, after);
         extended
     }
 }

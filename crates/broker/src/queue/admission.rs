@@ -9,7 +9,6 @@ mod round_robin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use broker_core::channel::Verdict;
 use broker_core::flow::{CapacityLimits, Fullness, Overfull, QueueSubject, Turn, Underfull};
 use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
@@ -17,8 +16,9 @@ use broker_core::settings::{Overflow, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use self::round_robin::{Released, Turns};
+use self::round_robin::Turns;
 use super::Queue;
+use super::context::QueueContext;
 use super::memory_limit::MemoryLimit;
 use super::parked::Parked;
 use super::size_estimate::KnownSize;
@@ -26,15 +26,10 @@ use super::wait_list::Lines;
 use crate::base::clock;
 use crate::client::channel_block::Cause;
 use crate::client::channel_state::Holder;
-use crate::engine::route::Route;
-use crate::engine::transient::InlineTurn;
-use crate::engine::{Node, complete};
-use crate::format::batch::Blob;
-use crate::log::completion::Origin;
 use crate::resources::memory::ENTRY_BYTES;
 use crate::stats::incidents::IncidentKind;
 
-pub(crate) use self::round_robin::LeaderState;
+pub(crate) use self::round_robin::{LeaderState, Released};
 
 /// The queue has a capacity.
 const LIMITED: u8 = 1;
@@ -130,6 +125,15 @@ pub(crate) enum Admission {
     Wait,
 }
 
+/// What has waited too long for a queue.
+pub(crate) struct Expired {
+    /// The caller rejects them.
+    pub(crate) messages: Vec<Parked>,
+    pub(crate) channels: Vec<Arc<Holder>>,
+    /// Whether the queue has more that depends on time.
+    pub(crate) needs_another_check: bool,
+}
+
 /// Whether a gate has nothing to know of these settings.
 fn is_plain(settings: &QueueSettings) -> bool {
     CapacityLimits::of(settings).is_none()
@@ -194,13 +198,13 @@ impl GateState {
         (bytes + reserved.bytes, messages + reserved.messages)
     }
 
-    fn is_closed_for_new(&self, node: &Node, now: Timestamp) -> bool {
+    fn is_closed_for_new(&self, context: &QueueContext, now: Timestamp) -> bool {
         self.fullness.is_overfull()
             || self.lines.any_parked()
             || self.turns.is_contended(now)
             || self.releasing
             || self.lacks_memory()
-            || node.flow.alarms.any()
+            || context.flow.alarms.any()
     }
 
     fn depart(&mut self, now: Timestamp, load: Load) {
@@ -213,18 +217,18 @@ impl GateState {
     }
 
     /// Whether memory has room for a publisher's message; notes when the queue's own has not.
-    fn has_memory(&mut self, node: &Node, queue: &Queue, load: Load) -> bool {
+    fn has_memory(&mut self, context: &QueueContext, queue: &Queue, load: Load) -> bool {
         let own = self
             .memory
             .takes(self.known.under_way().memory_bytes, load.memory_bytes);
         if !own {
             self.memory.is_full = true;
             if let Some(keep_bytes) = self.memory.page_out_for(load.memory_bytes) {
-                node.page_out(queue, keep_bytes);
+                context.page_out(queue, keep_bytes);
             }
         }
         let has = own
-            && node.has_memory_for(
+            && context.has_memory_for(
                 queue,
                 queue.gate.resident_bytes.load(Ordering::Relaxed),
                 load.memory_bytes,
@@ -234,11 +238,11 @@ impl GateState {
     }
 
     /// Whether a channel that has nothing parked is let go.
-    fn holds_nobody(&self, node: &Node) -> bool {
+    fn holds_nobody(&self, context: &QueueContext) -> bool {
         !self.fullness.is_overfull()
             && !self.fullness.is_told_overfull()
             && !self.lacks_memory()
-            && !node.flow.alarms.any()
+            && !context.flow.alarms.any()
     }
 }
 
@@ -291,7 +295,7 @@ impl Gate {
     /// A channel's message wants in. The one that tips the queue does come in.
     pub(crate) fn admit(
         &self,
-        node: &Node,
+        context: &QueueContext,
         queue: &Arc<Queue>,
         holder: &Arc<Holder>,
         load: Load,
@@ -301,51 +305,51 @@ impl Gate {
         if state.closed {
             return Admission::In;
         }
-        if state.is_closed_for_new(node, now) || !state.has_memory(node, queue, load) {
-            self.hold(node, queue, &mut state, holder);
+        if state.is_closed_for_new(context, now) || !state.has_memory(context, queue, load) {
+            self.hold(context, queue, &mut state, holder);
             return Admission::Wait;
         }
         state.depart(now, load);
         state.turns.note_admitted(now);
-        self.note(node, queue, now, &mut state);
+        self.note(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
-            self.hold(node, queue, &mut state, holder);
+            self.hold(context, queue, &mut state, holder);
         }
         Admission::In
     }
 
     /// A message of the broker's own (a dead letter) comes in whatever the queue holds; what goes
     /// beyond the capacity is counted.
-    pub(crate) fn admit_internal(&self, node: &Node, queue: &Arc<Queue>, load: Load) {
+    pub(crate) fn admit_internal(&self, context: &QueueContext, queue: &Arc<Queue>, load: Load) {
         let now = clock::now();
         let mut state = self.state();
         state.memory.beyond_bytes += load.memory_bytes;
         state.depart(now, load);
-        self.note(node, queue, now, &mut state);
+        self.note(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
-            let overshoot = &node.flow.tally.internal_overshoot_bytes;
+            let overshoot = &context.flow.tally.internal_overshoot_bytes;
             crate::stats::flow::count(overshoot, load.bytes);
         }
     }
 
     fn hold(
         &self,
-        node: &Node,
+        context: &QueueContext,
         queue: &Arc<Queue>,
         state: &mut GateState,
         holder: &Arc<Holder>,
     ) -> bool {
-        let cause = match node.flow.alarms.reason() {
+        let cause = match context.flow.alarms.reason() {
             Some(reason) if !state.fullness.is_overfull() => Cause::Alarm(reason),
             // Others wait for it, if there is nothing else.
             _ => state
                 .cause(&queue.name)
                 .unwrap_or(Cause::Capacity(&queue.name)),
         };
-        let held = holder.hold(node, queue, cause);
+        let held = holder.hold(&context.flow, queue.id, cause);
         if held {
             state.lines.hold(holder.id, holder.clone());
-            node.flow.watch(queue.id);
+            context.flow.watch(queue.id);
             self.set_flags(state);
         }
         held
@@ -354,14 +358,14 @@ impl Gate {
     /// A message waits from here on. Answers it when the queue or the channel has gone meanwhile.
     pub(crate) fn park(
         &self,
-        node: &Node,
+        context: &QueueContext,
         queue: &Arc<Queue>,
         holder: &Arc<Holder>,
         mut parked: Parked,
     ) -> Option<Parked> {
         let mut state = self.state();
         // It may have been let go since it was told to wait.
-        if state.closed || !self.hold(node, queue, &mut state, holder) {
+        if state.closed || !self.hold(context, queue, &mut state, holder) {
             return Some(parked);
         }
         let waiting = state.lines.parked_of(holder.id).len();
@@ -373,7 +377,7 @@ impl Gate {
     /// let in. Called under the queue's lock.
     pub(crate) fn size_changed(
         &self,
-        node: &Node,
+        context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
         size: QueueSize<'_>,
@@ -401,10 +405,10 @@ impl Gate {
             .note(resident_bytes, state.known.under_way().memory_bytes);
         state.known.set(counts.messages(), counts.bytes());
         if let Some(keep_bytes) = state.memory.page_out() {
-            node.page_out(queue, keep_bytes);
-            node.flow.watch(queue.id);
+            context.page_out(queue, keep_bytes);
+            context.flow.watch(queue.id);
         }
-        self.note(node, queue, now, state);
+        self.note(context, queue, now, state);
         let is_awaited = !state.lines.is_empty() || state.turns.remote.waiting_channels() > 0;
         let has_capacity = !state.fullness.is_overfull() && !state.lacks_memory();
         is_awaited && has_capacity || state.has_delayed_reports()
@@ -414,7 +418,7 @@ impl Gate {
     /// that something has arrived.
     pub(crate) fn told(
         &self,
-        node: &Node,
+        context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
         size: Option<(u64, u64)>,
@@ -427,10 +431,10 @@ impl Gate {
         if let Some((messages, bytes)) = size {
             state.known.told(messages, bytes);
         }
-        self.note(node, queue, now, &mut state);
+        self.note(context, queue, now, &mut state);
     }
 
-    fn note(&self, node: &Node, queue: &Queue, now: Timestamp, state: &mut GateState) {
+    fn note(&self, context: &QueueContext, queue: &Queue, now: Timestamp, state: &mut GateState) {
         let (bytes, messages) = state.size();
         let turn = state.fullness.note(now, bytes, messages);
         let subject = QueueSubject {
@@ -445,7 +449,7 @@ impl Gate {
                     limits,
                 };
                 tracing::info!("{subject} {line}");
-                node.incident(queue, IncidentKind::QueueOverfull { bytes, messages });
+                context.incident(queue, IncidentKind::QueueOverfull { bytes, messages });
             }
             (Some(Turn::Underfull), limits) => {
                 let line = Underfull {
@@ -454,18 +458,23 @@ impl Gate {
                     limits,
                 };
                 tracing::info!("{subject} {line}");
-                node.incident(queue, IncidentKind::QueueUnderfull { bytes, messages });
+                context.incident(queue, IncidentKind::QueueUnderfull { bytes, messages });
             }
             _ => {}
         }
         if state.fullness.owes_a_turn() {
-            node.flow.watch(queue.id);
+            context.flow.watch(queue.id);
         }
         self.set_flags(state);
     }
 
     /// Arguments or policies say something else. The caller lets in what may come in.
-    pub(crate) fn reconfigure(&self, node: &Node, queue: &Queue, settings: &QueueSettings) {
+    pub(crate) fn reconfigure(
+        &self,
+        context: &QueueContext,
+        queue: &Queue,
+        settings: &QueueSettings,
+    ) {
         if is_plain(settings) && self.state.lock().is_none() {
             return;
         }
@@ -476,22 +485,22 @@ impl Gate {
         state.memory.resident_bytes = self.resident_bytes.load(Ordering::Relaxed);
         state.memory.reconfigure(settings, under_way_bytes);
         if let Some(keep_bytes) = state.memory.page_out() {
-            node.page_out(queue, keep_bytes);
+            context.page_out(queue, keep_bytes);
         }
         state.hold_timeout_ms = settings.hold_timeout_ms;
         state.message_ttl_ms = settings.message_ttl_ms;
-        self.note(node, queue, clock::now(), &mut state);
+        self.note(context, queue, clock::now(), &mut state);
     }
 
     /// Memory is full and the queue has more than its share of it, or not any more.
-    pub(crate) fn set_guilty(&self, node: &Node, queue: &Queue, guilty: bool) {
+    pub(crate) fn set_guilty(&self, context: &QueueContext, queue: &Queue, guilty: bool) {
         let mut state = self.state();
         // A queue without flow control takes everything, and pages.
         let guilty = guilty && state.memory.holds;
         if state.guilty != guilty {
             state.guilty = guilty;
             self.set_flags(&state);
-            node.flow.watch(queue.id);
+            context.flow.watch(queue.id);
         }
     }
 
@@ -515,7 +524,9 @@ impl Gate {
     }
 
     /// The queue is deleted: its messages are gone with it, and nobody is held by it.
-    pub(crate) fn close(&self, node: &Node, queue: &Queue) {
+    ///
+    /// Returns the parked messages of each channel, which the caller completes.
+    pub(crate) fn close(&self, context: &QueueContext, queue: &Queue) -> Vec<Vec<Parked>> {
         let lines = {
             let mut state = self.state();
             state.closed = true;
@@ -524,96 +535,94 @@ impl Gate {
             state.fullness.set_limits(None);
             self.set_flags(&state);
             for line in lines.iter() {
-                line.holder.let_go(node, queue.id);
+                line.holder.let_go(&context.flow, queue.id);
             }
             lines
         };
-        for line in lines.into_lines() {
-            // As for messages that are routed to a queue that has just gone.
-            tell_parked(node, line.parked.into(), Verdict::Stored);
-        }
+        lines.into_lines().map(|line| line.parked.into()).collect()
     }
 
     /// What may come in now, in the order of coming in. While a batch is on its way nobody else
     /// takes one: the order of each channel is kept.
-    fn next_batch(&self, node: &Node, queue: &Queue, has_leader: bool) -> Released {
+    pub(crate) fn next_batch(
+        &self,
+        context: &QueueContext,
+        queue: &Queue,
+        has_leader: bool,
+    ) -> Released {
         let (now, mut released) = (clock::now(), Released::default());
         let mut state = self.state();
         if state.releasing || state.closed {
             return released;
         }
-        let can_publish = !state.lacks_memory() && !node.flow.alarms.any();
+        let can_publish = !state.lacks_memory() && !context.flow.alarms.any();
         let needs_grants = has_leader && state.fullness.limits().is_some();
         if !needs_grants {
             state.forget_leader();
         }
         if can_publish && needs_grants {
-            state.take_granted(node, queue, now, &mut released);
+            state.take_granted(context, queue, now, &mut released);
             released.reports = state.take_reports(now);
         } else if can_publish {
-            state.take_round_robin(node, queue, now, &mut released);
+            state.take_round_robin(context, queue, now, &mut released);
         }
         state.releasing = !released.messages.is_empty();
         if released.messages.is_empty() {
-            self.let_go(node, queue, &mut state);
+            self.let_go(context, queue, &mut state);
         }
         released
     }
 
-    fn end_batch(&self) {
+    pub(crate) fn end_batch(&self) {
         self.state().releasing = false;
     }
 
     /// Channels with nothing parked are let go when nothing else holds them here.
-    fn let_go(&self, node: &Node, queue: &Queue, state: &mut GateState) {
-        if state.holds_nobody(node) {
-            let let_go = |holder: &Arc<Holder>| holder.let_go(node, queue.id);
+    fn let_go(&self, context: &QueueContext, queue: &Queue, state: &mut GateState) {
+        if state.holds_nobody(context) {
+            let let_go = |holder: &Arc<Holder>| holder.let_go(&context.flow, queue.id);
             state.lines.let_go_idle(let_go);
         }
         self.set_flags(state);
     }
 
-    /// Looks after what only time decides: messages that waited too long are refused. Answers
-    /// whether to look again.
-    pub(crate) fn patrol(&self, node: &Node, queue: &Queue, now: Timestamp) -> bool {
-        let (overdue, late, again) = {
-            let mut state = self.state();
-            if now.since(state.under_way_at) > Millis(UNDER_WAY_MAX_MS) {
-                let lost = state.known.under_way();
-                state.known.landed(lost);
-                let resident_bytes = state.memory.resident_bytes;
-                state.memory.note(resident_bytes, 0);
-            }
-            state.turns.remote.expire(now);
-            state.repeat_reports();
-            self.note(node, queue, now, &mut state);
-            let rest = state.memory.page_out_rest();
-            if let Some(keep_bytes) = rest {
-                node.page_out(queue, keep_bytes);
-            }
-            let (overdue, late) = state.overdue(node, queue.id, now);
-            for holder in &late {
-                // An obedient client is woken before it is refused.
-                holder.time_out(node, queue.id);
-            }
-            self.set_flags(&state);
-            let again = !state.lines.is_empty()
-                || state.fullness.owes_a_turn()
-                || !state.turns.remote.is_empty()
-                || state.guilty
-                || rest.is_some();
-            (overdue, late, again)
-        };
-        if !overdue.is_empty() {
-            let messages = overdue.len() as u64;
-            crate::stats::flow::count(&node.flow.tally.timed_out, messages);
-            node.incident(queue, IncidentKind::WaitedTooLong { messages });
-            tell_parked(node, overdue, Verdict::Rejected);
+    /// Looks after what only time decides, and takes out the messages that have waited too long.
+    pub(crate) fn patrol(&self, context: &QueueContext, queue: &Queue, now: Timestamp) -> Expired {
+        let mut state = self.state();
+        if now.since(state.under_way_at) > Millis(UNDER_WAY_MAX_MS) {
+            let lost = state.known.under_way();
+            state.known.landed(lost);
+            let resident_bytes = state.memory.resident_bytes;
+            state.memory.note(resident_bytes, 0);
         }
-        for holder in late.iter().filter(|holder| holder.publishes_plainly()) {
-            holder.close_for(node, queue);
+        state.turns.remote.expire(now);
+        state.repeat_reports();
+        self.note(context, queue, now, &mut state);
+        let rest = state.memory.page_out_rest();
+        if let Some(keep_bytes) = rest {
+            context.page_out(queue, keep_bytes);
         }
-        again
+        let (overdue, late) = state.overdue(context, queue.id, now);
+        for holder in &late {
+            // An obedient client is woken before it is refused.
+            holder.time_out(&context.flow, queue.id);
+        }
+        self.set_flags(&state);
+        let again = !state.lines.is_empty()
+            || state.fullness.owes_a_turn()
+            || !state.turns.remote.is_empty()
+            || state.guilty
+            || rest.is_some();
+        Expired {
+            messages: overdue,
+            channels: late,
+            needs_another_check: again,
+        }
+    }
+
+    /// The queue's own time to live for messages.
+    pub(crate) fn message_ttl_ms(&self) -> Option<u64> {
+        self.with_state(|state| state.message_ttl_ms)
     }
 }
 
@@ -621,14 +630,14 @@ impl GateState {
     /// Takes out what waited too long, and names the channels that did.
     fn overdue(
         &mut self,
-        node: &Node,
+        context: &QueueContext,
         queue: QueueId,
         now: Timestamp,
     ) -> (Vec<Parked>, Vec<Arc<Holder>>) {
         let timeout_ms = self
             .hold_timeout_ms
-            .unwrap_or(node.flow.options.hold_timeout_ms);
-        let alarms = &node.flow.alarms;
+            .unwrap_or(context.flow.options.hold_timeout_ms);
+        let alarms = &context.flow.alarms;
         if alarms.any() && !self.fullness.is_overfull() && !self.lacks_memory() {
             // Nobody's cycle: all wait for its end, as with RabbitMQ, and have their time from there on.
             return (Vec::new(), Vec::new());
@@ -646,63 +655,4 @@ impl GateState {
         let late = late.filter(|holder| holder.held_since(queue).is_some_and(is_late));
         (overdue, late.cloned().collect())
     }
-}
-
-impl Queue {
-    /// Lets in what has room now, and lets go of the channels that nothing holds here any more.
-    pub(crate) fn let_in(self: &Arc<Self>, node: &Node) {
-        let leader = node.capacity_leader(self);
-        loop {
-            let Released {
-                messages,
-                grants,
-                reports,
-            } = self.gate.next_batch(node, self, leader.is_some());
-            let is_last = messages.is_empty() && grants.is_empty();
-            node.spread_grants(self, grants);
-            if let Some(leader) = leader.filter(|_| !reports.is_empty()) {
-                node.send_reports(self.id, leader, reports);
-            }
-            if !messages.is_empty() {
-                self.enter(node, messages);
-                self.gate.end_batch();
-            }
-            if is_last {
-                return;
-            }
-        }
-    }
-
-    fn enter(self: &Arc<Self>, node: &Node, batch: Vec<Parked>) {
-        let ttl_ms = self.gate.with_state(|state| state.message_ttl_ms);
-        let route = Arc::new(Route::of(std::iter::once(self.clone())));
-        let mut turn = InlineTurn::default();
-        for parked in batch {
-            let bytes = parked.message.blob();
-            let Some(blob) = bytes.as_deref().and_then(Blob::parse) else {
-                tell_parked(node, vec![parked], Verdict::Rejected);
-                continue;
-            };
-            let message = blob.again();
-            let mut meta = parked.message.meta;
-            // The time that it waited counts towards the queue's own time to live.
-            let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
-            meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
-            parked.origin.departs();
-            let mut origin = Some(parked.origin);
-            route.send(node, &meta, &message, &mut turn, || {
-                origin.take().unwrap_or(Origin::Nobody)
-            });
-        }
-        turn.end(node);
-    }
-}
-
-/// Tells the publishers of messages that never left.
-pub(crate) fn tell_parked(node: &Node, parked: Vec<Parked>, verdict: Verdict) {
-    let origins: Vec<Origin> = parked.into_iter().map(|parked| parked.origin).collect();
-    for origin in &origins {
-        origin.departs();
-    }
-    complete::tell(node, &origins, |_| verdict);
 }

@@ -11,10 +11,10 @@ use broker_core::metadata::QueueGone;
 use broker_core::queue::{Consumer, ConsumerId, HolderId, Pause, QueueFault, ReturnCause};
 use rustc_hash::FxHashMap;
 
+use super::context::QueueContext;
 use super::{After, Queue, QueueState};
 use crate::base::clock;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 use crate::stats::traffic::QueueTraffic;
 
 /// Those who use a queue.
@@ -83,7 +83,7 @@ impl Queue {
     /// Adds a consumer that is silent until it is resumed from [`Pause::WINDOW`].
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         holder: &Arc<Holder>,
         consumer: Consumer,
         after: &mut After,
@@ -93,14 +93,14 @@ impl Queue {
         if state.is_ending(now) {
             return Err(QueueFault::BeingDeleted);
         }
-        if self.has_stepped_down(node, &state) {
+        if self.has_stepped_down(context, &state) {
             return Ok(());
         }
         let (id, tag) = (consumer.id, consumer.tag.clone());
         let (machine, effects) = state.machine_and_effects();
         machine.add_consumer(now, consumer, effects)?;
         state.clients.add_consumer(holder, id, tag);
-        self.run(node, now, &mut state, after);
+        self.run(context, now, &mut state, after);
         Ok(())
     }
 
@@ -118,16 +118,16 @@ impl Queue {
     }
 
     /// Lifts one reason for a consumer's silence and dispatches.
-    pub(crate) fn resume(self: &Arc<Self>, node: &Node, consumer: ConsumerId, pause: Pause) {
-        node.note_pause(consumer, pause, false);
-        if node.is_away(self) {
-            return node.resume_away(self, consumer, pause);
-        }
-        let mut after = After::default();
-        self.act(node, &mut after, |machine, _, _| {
+    pub(crate) fn resume(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        consumer: ConsumerId,
+        pause: Pause,
+        after: &mut After,
+    ) {
+        self.act(context, after, |machine, _, _| {
             machine.resume(consumer, pause);
         });
-        node.carry_out(self, after);
     }
 
     /// Silences a consumer.
@@ -136,34 +136,32 @@ impl Queue {
     }
 
     /// No consumer gets more while what it holds has so many bytes; `None` ends that.
-    pub(crate) fn set_byte_credit(self: &Arc<Self>, node: &Node, bytes: Option<u64>) {
+    pub(crate) fn set_byte_credit(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        bytes: Option<u64>,
+        after: &mut After,
+    ) {
         let now = clock::now();
-        let mut after = After::default();
         let mut state = self.state.lock();
         if state.machine.set_byte_credit(bytes) {
-            self.run(node, now, &mut state, &mut after);
+            self.run(context, now, &mut state, after);
         }
-        drop(state);
-        node.carry_out(self, after);
     }
 
     /// `basic.cancel`: what the consumer holds stays with its channel.
     pub(crate) fn remove_consumer(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         consumer: ConsumerId,
         after: &mut After,
     ) {
-        node.remove_attachment(self, consumer);
-        if node.is_away(self) {
-            return;
-        }
         let now = clock::now();
         let mut state = self.state.lock();
         let (machine, effects) = state.machine_and_effects();
         let removed = machine.remove_consumer(now, consumer, effects);
         state.clients.forget_consumer(consumer);
-        self.run(node, now, &mut state, after);
+        self.run(context, now, &mut state, after);
         if removed && self.is_abandoned(&state) {
             state.ending_since = Some(now);
             after.gone = Some(QueueGone::AutoDeleted);
@@ -173,15 +171,11 @@ impl Queue {
     /// The channel is gone: its consumers leave and what it holds goes back.
     pub(crate) fn detach(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         holder: HolderId,
         cause: ReturnCause,
         after: &mut After,
     ) {
-        node.forget_channel(self, holder);
-        if node.is_away(self) {
-            return node.detach_away(self, holder, cause);
-        }
         let now = clock::now();
         let mut state = self.state.lock();
         if state.deleted {
@@ -191,7 +185,7 @@ impl Queue {
         let (machine, effects) = state.machine_and_effects();
         machine.detach(now, holder, cause, effects);
         state.clients.holders.remove(&holder);
-        self.run(node, now, &mut state, after);
+        self.run(context, now, &mut state, after);
         for consumer in &consumers {
             state.clients.forget_consumer(*consumer);
         }

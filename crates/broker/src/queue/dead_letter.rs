@@ -12,10 +12,10 @@ use broker_core::queue::{EntryId, HolderId, Past};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use super::context::QueueContext;
 use super::{After, Queue, QueueState};
 use crate::base::clock;
 use crate::base::wait::until;
-use crate::engine::Node;
 use crate::format::message_ref::{Content, LoadedBlob};
 use crate::log::republish_progress::{Destination, Progress, ProgressTable};
 use crate::stats::deaths::DeathStrategy;
@@ -36,7 +36,7 @@ impl Queue {
     /// A message died. Messages of a delayed exchange do not: their time has come.
     pub(super) fn died(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &mut QueueState,
         reason: DeathReason,
         strategy: DeathStrategy,
@@ -46,29 +46,35 @@ impl Queue {
         }
         let deaths = state.deaths.get_or_insert_default();
         deaths.died(reason, strategy);
-        node.traffic.died(self.kind, reason, strategy);
-        node.death_log.died(self, reason, strategy);
+        context.stats.traffic.died(self.kind, reason, strategy);
+        let queue = (self.id, &self.vhost, &self.name);
+        context.stats.death_log.died(queue, reason, strategy);
     }
 
     /// A dead letter that was not kept has gone its way, or nowhere.
-    pub(crate) fn letter_left(&self, node: &Node, reason: DeathReason, strategy: DeathStrategy) {
-        self.with_state(|state| self.died(node, state, reason, strategy));
+    pub(crate) fn letter_left(
+        &self,
+        context: &QueueContext,
+        reason: DeathReason,
+        strategy: DeathStrategy,
+    ) {
+        self.with_state(|state| self.died(context, state, reason, strategy));
     }
 
     pub(super) fn send_letter(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &mut QueueState,
         letter: Letter,
         after: &mut After,
     ) {
         // Read before its place is given back.
-        let loaded = node.load(self.store(), &letter.content);
+        let loaded = context.load(self.store(), &letter.content);
         if !letter.kept {
             state.memory.dead_letter_leaves(letter.id, &letter.content);
-            self.ended(node, state, letter.id, &letter.content);
+            self.ended(context, state, letter.id, &letter.content);
         }
-        node.letters.departed();
+        context.letters.departed();
         after.has_letters = true;
         let letters = state.letters.get_or_insert_default();
         let progress = letters.progress.of(letter.id, Destination::Configured);
@@ -95,15 +101,15 @@ impl Queue {
     /// An attempt to republish a message has not reached all targets: the next one leaves out those that have it.
     pub(crate) fn note_progress(
         &self,
-        node: &Node,
+        context: &QueueContext,
         entry: EntryId,
         mut progress: Progress,
         taken: &[QueueId],
     ) {
-        progress.add(taken, |target| node.queue(target).is_some());
+        progress.add(taken, |target| context.queue(target).is_some());
         let mut state = self.state.lock();
         // Otherwise nothing would free the row.
-        if !self.has_stepped_down(node, &state) && state.machine.entry(entry).is_some() {
+        if !self.has_stepped_down(context, &state) && state.machine.entry(entry).is_some() {
             let letters = state.letters.get_or_insert_default();
             letters.progress.note(entry, progress);
         }
@@ -112,34 +118,31 @@ impl Queue {
     /// At-least-once dead letters: all targets have the message, or why not.
     pub(crate) fn dead_lettered(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         entry: EntryId,
         outcome: Result<(), HeldBecause>,
+        after: &mut After,
     ) {
-        let mut after = After::default();
-        self.act(node, &mut after, |machine, now, effects| match outcome {
+        self.act(context, after, |machine, now, effects| match outcome {
             Ok(()) => machine.dead_lettered(&[entry], effects),
             Err(_) => machine.dead_letter_failed(now, &[entry], effects),
         });
         // One that went says nothing of others.
         if outcome.is_err() || !self.with_state(|state| state.machine.has_held_dead_letters()) {
-            self.note_held(node, outcome.err());
+            self.note_held(context, outcome.err());
         }
-        node.carry_out(self, after);
     }
 
     /// The topology has changed: dead letters that are held may go now.
-    pub(crate) fn retry_dead_letters(self: &Arc<Self>, node: &Node) {
-        let mut after = After::default();
-        self.act(node, &mut after, |machine, _, effects| {
+    pub(crate) fn retry_dead_letters(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
+        self.act(context, after, |machine, _, effects| {
             machine.retry_dead_letters(effects);
         });
-        node.carry_out(self, after);
     }
 
     /// Tells once when dead letters begin to be held, or are held for another reason, and once
     /// when they go again.
-    fn note_held(&self, node: &Node, why: Option<HeldBecause>) {
+    fn note_held(&self, context: &QueueContext, why: Option<HeldBecause>) {
         let before = self.with_state(|state| {
             // Nothing is told of a queue that was deleted meanwhile.
             if state.deleted {
@@ -155,12 +158,12 @@ impl Queue {
         if before == why {
             return;
         }
-        node.dead_letters_held(self.id, why.is_some());
+        context.dead_letters_held(self.id, why.is_some());
         let kind = match why {
             Some(why) => IncidentKind::DeadLettersHeld { why },
             None => IncidentKind::DeadLettersReleased,
         };
-        node.incident(self, kind);
+        context.incident(self, kind);
     }
 
     /// Keeps an application's reason for a delivery. Answers whether the channel holds it.

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
+use super::context::QueueContext;
 use super::{Queue, QueueState, Unreadable};
 use crate::client::channel_state::Holder;
 use crate::client::outbox::{OUTBOX_MARK, Outgoing};
 use crate::client::trace::TraceCopy;
-use crate::engine::Node;
 use crate::format::batch::Blob;
 use crate::format::blind_copies::BLIND_COPIES;
 use crate::format::message_ref::{Content, LoadedBlob};
@@ -35,7 +35,7 @@ struct Ready<'a> {
 /// is left for later. Answers those that cannot be read.
 pub(crate) fn deliver(
     queue: &Arc<Queue>,
-    node: &Node,
+    context: &QueueContext,
     state: &mut QueueState,
     effects: &[Effect<Content>],
     copies: &mut Vec<TraceCopy>,
@@ -53,13 +53,13 @@ pub(crate) fn deliver(
         // Read before its place is given back.
         if let Some((tier, location)) = delivery.content.place() {
             let ahead = state.read_ahead.get_or_insert_default();
-            read.push(node.read_ahead(queue.store(), tier, location, ahead.of(tier)));
+            read.push(context.read_ahead(queue.store(), tier, location, ahead.of(tier)));
         }
-        queue.leaves(node, state, delivery);
+        queue.leaves(context, state, delivery);
         count += 1;
     }
     // Whoever has what needs no ack may ask the next moment whether the log knows that it has left.
-    queue.tell_gone(node, state);
+    queue.tell_gone(context, state);
     let clients = &mut *state.clients;
     let Ready {
         deliveries,
@@ -72,7 +72,7 @@ pub(crate) fn deliver(
             message.properties = properties;
         }
     }
-    let is_traced = node.firehose.runs_in(&queue.vhost);
+    let is_traced = context.firehose.runs_in(&queue.vhost);
     let mut rest = &mut out[..];
     for run in deliveries.chunk_by(|a, b| a.holder == b.holder) {
         let out = rest.split_off_mut(..run.len()).unwrap_or_default();
@@ -81,17 +81,25 @@ pub(crate) fn deliver(
         };
         // The node that a guest comes from tells of it.
         if is_traced && !holder.session.is_guest() {
-            copies.extend(out.iter().filter_map(|one| trace(node, holder, queue, one)));
+            copies.extend(
+                out.iter()
+                    .filter_map(|one| trace(context, holder, queue, one)),
+            );
         }
-        if hand_over(node, queue, holder, run, out, &mut clients.traffic) > OUTBOX_MARK {
+        if hand_over(context, queue, holder, run, out, &mut clients.traffic) > OUTBOX_MARK {
             pause_until_drained(queue, &mut state.machine, holder, run);
         }
-        keep_taken(queue, node, run);
+        keep_taken(queue, context, run);
     }
     unreadable
 }
 
-fn trace(node: &Node, holder: &Holder, queue: &Queue, out: &Outgoing<'_>) -> Option<TraceCopy> {
+fn trace(
+    context: &QueueContext,
+    holder: &Holder,
+    queue: &Queue,
+    out: &Outgoing<'_>,
+) -> Option<TraceCopy> {
     let Outgoing::Deliver {
         redelivered,
         message,
@@ -100,19 +108,27 @@ fn trace(node: &Node, holder: &Holder, queue: &Queue, out: &Outgoing<'_>) -> Opt
     else {
         return None;
     };
-    TraceCopy::delivered(node, holder, message, queue.name.as_str(), *redelivered)
+    TraceCopy::delivered(
+        &context.firehose,
+        holder,
+        message,
+        queue.name.as_str(),
+        *redelivered,
+    )
 }
 
 /// Deliveries that need no ack are settled when they leave, for clients of other nodes as well: those nodes take them
 /// even if they arrive when somebody else leads.
-fn keep_taken(queue: &Queue, node: &Node, run: &[&Delivery<Content>]) {
-    let Some(replication) = &node.replication else {
+fn keep_taken(queue: &Queue, context: &QueueContext, run: &[&Delivery<Content>]) {
+    if !queue.lane.is_replicated() {
         return;
-    };
+    }
     let taken = run.iter().filter(|delivery| delivery.no_ack);
     let taken: SmallVec<[EntryId; 32]> = taken.map(|delivery| delivery.entry).collect();
-    if !taken.is_empty() {
-        node.taken_for_good(queue, &taken, Some(replication.me()));
+    if !taken.is_empty()
+        && let Some(peers) = context.peers()
+    {
+        peers.taken_for_good(queue, &taken);
     }
 }
 
@@ -230,7 +246,7 @@ fn edited_properties(
 /// Gives tags to a run of deliveries of one channel and pushes them, under the channel's lock. Answers the bytes that
 /// wait in its outbox.
 fn hand_over(
-    node: &Node,
+    context: &QueueContext,
     queue: &Queue,
     holder: &Holder,
     run: &[&Delivery<Content>],
@@ -242,7 +258,7 @@ fn hand_over(
         // The channel's end is on its way to this queue and takes these back.
         return 0;
     }
-    deliveries.touch(node, queue.id);
+    deliveries.touch(queue.id, |id| context.has_queue(id));
     let is_guest = holder.session.is_guest();
     let mut had_places = 0;
     let mut traffic = QueueTraffic::default();
@@ -280,7 +296,7 @@ fn pause_until_drained(
     let session = &holder.session;
     for consumer in &consumers {
         machine.pause(*consumer, session.lack_of_room());
-        session.wait_for_room(queue.clone(), *consumer);
+        session.wait_for_room(queue.id, *consumer);
     }
     // The writer may have emptied the outbox between the push and the registration, and will not
     // say so again.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use broker_core::queue::{EntryId, QueueMachine};
 
-use super::{After, Lane, Queue, QueueState};
-use crate::engine::Node;
+use super::context::QueueContext;
+use super::{After, Queue, QueueState};
 use crate::format::checkpoint::{MARK_AHEAD, MARK_REST};
 use crate::format::ids::{first_id_after, index_of};
 use crate::format::message_ref::Content;
@@ -76,13 +76,20 @@ fn reach_of(mark_index: u64, machine: &QueueMachine<Content>) -> u64 {
 
 impl Queue {
     /// This message is handed out, or waits to be: asks for the next mark, if that is due.
-    pub(super) fn mark_ahead(&self, node: &Node, state: &mut QueueState, entry: EntryId) {
+    pub(super) fn mark_ahead(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        entry: EntryId,
+    ) {
         let own = state.uncommitted.get_or_insert_default();
-        let (Lane::Group(group), true) = (self.lane, index_of(entry) + MARK_REST > own.asked_index)
-        else {
+        let (Some(group), true) = (
+            self.lane.group(),
+            index_of(entry) + MARK_REST > own.asked_index,
+        ) else {
             return;
         };
-        if !node.leads(self.lane) {
+        if !context.leads(self.lane) {
             // It would count as asked for under the next leadership.
             return;
         }
@@ -93,31 +100,34 @@ impl Queue {
             .last();
         own.asked_index = index_of(ahead.map_or(entry, |last| last.id)) + MARK_AHEAD;
         state.ledger.mark(own.asked_index);
-        node.groups.handed_out(group, self.id, own.asked_index);
-        node.groups.hurry(group);
+        context.groups.handed_out(group, self.id, own.asked_index);
+        context.groups.hurry(group);
     }
 
     /// Somebody is about to take messages. Answers whether the first of them has no mark yet; then that is asked for.
-    pub(super) fn mark_head(&self, node: &Node, group: u32) -> bool {
-        let next = node
+    pub(super) fn mark_head(&self, context: &QueueContext, group: u32) -> bool {
+        let next = context
             .groups
             .status(group)
             .map_or(0, |status| first_id_after(status.last_index));
         let mut state = self.state.lock();
         let head = state.machine.next_ready().unwrap_or(EntryId(next));
-        self.mark_ahead(node, &mut state, head);
+        self.mark_ahead(context, &mut state, head);
         head >= state.unmarked()
     }
 
     /// A mark is committed.
-    pub(crate) fn marked(self: &Arc<Self>, node: &Node, up_to_index: u64) {
+    pub(crate) fn marked(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        up_to_index: u64,
+        after: &mut After,
+    ) {
         self.with_state(|state| {
             state.ledger.mark(up_to_index);
             let own = state.uncommitted.get_or_insert_default();
             own.allowed_index = own.allowed_index.max(up_to_index);
         });
-        let mut after = After::default();
-        self.act(node, &mut after, |_, _, _| {});
-        node.carry_out(self, after);
+        self.act(context, after, |_, _, _| {});
     }
 }

@@ -7,11 +7,11 @@ use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueGone;
 use broker_core::queue::{Effect, EntryId, Gone, HolderId, RefusedBecause};
 
+use super::context::QueueContext;
 use super::dead_letter::Letter;
 use super::deliver::deliver;
 use super::{After, Queue, QueueState, Unreadable};
 use crate::base::clock;
-use crate::engine::Node;
 use crate::format::delivery_state::Standing;
 use crate::format::message_ref::Content;
 use crate::stats::deaths::DeathStrategy;
@@ -22,7 +22,7 @@ impl Queue {
     /// be delivered.
     pub(super) fn perform(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         state: &mut QueueState,
         after: &mut After,
     ) -> Vec<Unreadable> {
@@ -32,14 +32,16 @@ impl Queue {
         let mut effects = std::mem::take(state.scratch.effects());
         if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
             after.timed_out.extend(self.about_late(state, &effects));
-            self.withdraw_late(node, state, &effects);
+            self.withdraw_late(context, state, &effects);
         }
-        let unreadable = deliver(self, node, state, &effects, &mut after.trace_copies);
+        let unreadable = deliver(self, context, state, &effects, &mut after.trace_copies);
         let acked_before = state.clients.traffic.ack;
         for effect in effects.drain(..) {
-            self.perform_one(node, state, effect, after);
+            self.perform_one(context, state, effect, after);
         }
-        node.counters
+        context
+            .stats
+            .counters
             .acked(state.clients.traffic.ack - acked_before);
         // Keeps the capacity.
         *state.scratch.effects() = effects;
@@ -51,7 +53,7 @@ impl Queue {
 
     fn perform_one(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &mut QueueState,
         effect: Effect<Content>,
         after: &mut After,
@@ -62,25 +64,25 @@ impl Queue {
             Effect::Refused { id, content, why } => {
                 state.memory.refused(id, &content);
                 if why == RefusedBecause::Overflow {
-                    self.ended(node, state, id, &content);
+                    self.ended(context, state, id, &content);
                     let storm = &mut state.storms.get_or_insert_default().refusals;
                     if let Some(messages) = storm.add(clock::now(), 1) {
-                        node.incident(self, IncidentKind::PublishesRefused { messages });
+                        context.incident(self, IncidentKind::PublishesRefused { messages });
                     }
                 }
                 after.refused.push(id);
             }
             Effect::Forget { id, content, why } => {
                 state.memory.leaves(&content);
-                node.counters.forgotten(why);
+                context.stats.counters.forgotten(why);
                 state.clients.traffic.ack += u64::from(why == Gone::Acked);
                 if let Some(reason) = death_of(why) {
-                    self.died(node, state, reason, DeathStrategy::Disabled);
+                    self.died(context, state, reason, DeathStrategy::Disabled);
                 }
                 if why == Gone::DeadLettered && self.holds_for.is_none() {
-                    node.traffic.dead_letter_confirmed(self.kind);
+                    context.stats.traffic.dead_letter_confirmed(self.kind);
                 }
-                self.ended(node, state, id, &content);
+                self.ended(context, state, id, &content);
             }
             Effect::DeadLetter {
                 id,
@@ -100,7 +102,7 @@ impl Queue {
                     kept,
                     past,
                 };
-                self.send_letter(node, state, letter, after);
+                self.send_letter(context, state, letter, after);
             }
             Effect::KeptDead {
                 id,
@@ -108,16 +110,16 @@ impl Queue {
                 delivery_count,
                 acquired_count,
             } => {
-                self.died(node, state, reason, DeathStrategy::AtLeastOnce);
+                self.died(context, state, reason, DeathStrategy::AtLeastOnce);
                 let counts = (delivery_count, acquired_count);
-                self.stands(node, state, id, counts, Standing::Dead(reason));
+                self.stands(context, state, id, counts, Standing::Dead(reason));
             }
             Effect::PoisonLoop {
                 id,
                 holder,
                 consumer,
                 returns,
-            } => self.poison_loop(node, state, id, (holder, consumer), returns),
+            } => self.poison_loop(context, state, id, (holder, consumer), returns),
             Effect::Returned {
                 id,
                 delivery_count,
@@ -126,12 +128,14 @@ impl Queue {
             } => {
                 let standing = until.map_or(Standing::InLine, Standing::HeldBack);
                 let counts = (delivery_count, acquired_count);
-                self.stands(node, state, id, counts, standing);
+                self.stands(context, state, id, counts, standing);
             }
             Effect::ConsumerCancelled {
                 consumer, holder, ..
             } => {
-                node.remove_attachment(self, consumer);
+                if let Some(peers) = context.peers() {
+                    peers.remove_attachment(self, consumer);
+                }
                 let tag = state.clients.forget_consumer(consumer);
                 if let (Some(tag), Some(holder)) = (tag, state.clients.holders.get(&holder)) {
                     holder.consumer_cancelled(&tag);
@@ -148,7 +152,7 @@ impl Queue {
 
     pub(super) fn poison_loop(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &QueueState,
         id: EntryId,
         giver: (HolderId, Option<ConsumerTag>),
@@ -162,11 +166,12 @@ impl Queue {
             entry: id.0,
             returns,
         };
-        node.incident(self, kind);
+        context.incident(self, kind);
     }
 }
 
 /// Of what a message died that had nowhere to go.
+#[inline]
 fn death_of(why: Gone) -> Option<DeathReason> {
     match why {
         Gone::Discarded => Some(DeathReason::Rejected),

@@ -7,8 +7,8 @@ use broker_core::settings::QueueKind;
 use broker_core::{Millis, Timestamp};
 
 use super::admission::Load;
+use super::context::QueueContext;
 use super::{After, Queue, QueueState, resident};
-use crate::engine::Node;
 use crate::format::batch::{BlobPlace, EntryMeta};
 use crate::format::message_ref::Batch;
 
@@ -44,7 +44,7 @@ impl Queue {
     /// without its own.
     pub(crate) fn enqueue<'a>(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         now: Timestamp,
         batch: &Arc<Batch>,
         rows: impl Iterator<Item = Arrivals<'a>>,
@@ -53,7 +53,7 @@ impl Queue {
         let mut state = self.state.lock();
         let first_inline_id = state.next_inline_id;
         if !state.deleted {
-            self.suspend_if_unsure(node, &mut state);
+            self.suspend_if_unsure(context, &mut state);
         }
         let mut priority = None;
         for arrivals in rows {
@@ -69,13 +69,19 @@ impl Queue {
             // Whoever waits gets messages as they come: priorities order what has to wait.
             let before = priority.replace(row.priority);
             if before.is_some_and(|before| !state.machine.rank_alike(before, row.priority)) {
-                self.run(node, now, &mut state, after);
+                self.run(context, now, &mut state, after);
             }
-            self.enter_row(node, now, &mut state, (batch, row, arrivals.blobs), after);
+            self.enter_row(
+                context,
+                now,
+                &mut state,
+                (batch, row, arrivals.blobs),
+                after,
+            );
         }
         if !state.deleted {
-            self.run(node, now, &mut state, after);
-            self.end_at_once(node, now, &mut state, after);
+            self.run(context, now, &mut state, after);
+            self.end_at_once(context, now, &mut state, after);
         }
         first_inline_id
     }
@@ -83,7 +89,7 @@ impl Queue {
     /// Counts the messages of a row and gives them to the machine.
     fn enter_row(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
         (batch, row, blobs): (&Arc<Batch>, Row, &[BlobPlace]),
@@ -102,14 +108,14 @@ impl Queue {
             let bytes = self.logical_bytes(blob.lengths);
             (resident(batch, blob.at, blob.len), bytes)
         });
-        self.take_in(node, now, state, (row, messages), after);
+        self.take_in(context, now, state, (row, messages), after);
     }
 
     /// What ends as it arrives had its chance: a consumer that was ready has taken it.
     // rabbitmq: classic queues, a time to live of 0
     fn end_at_once(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
         after: &mut After,
@@ -120,6 +126,6 @@ impl Queue {
             return;
         }
         state.machine.expire(soon, state.scratch.effects());
-        self.run(node, now, state, after);
+        self.run(context, now, state, after);
     }
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use broker_core::queue::{EntryId, EntryState, Got, QueueFault};
 
+use super::context::QueueContext;
 use super::{After, Queue, Unreadable};
 use crate::base::clock;
 use crate::base::limits::DISPATCH_SLICE;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 use crate::format::message_ref::{Content, LoadedBlob};
 
 /// A message taken by `basic.get`.
@@ -21,7 +21,7 @@ impl Queue {
     /// Takes one message for `basic.get`.
     pub(crate) fn get(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         holder: &Arc<Holder>,
         no_ack: bool,
         after: &mut After,
@@ -31,10 +31,10 @@ impl Queue {
         if state.is_ending(now) {
             return Err(QueueFault::BeingDeleted);
         }
-        if self.has_stepped_down(node, &state) {
+        if self.has_stepped_down(context, &state) {
             return Ok(None);
         }
-        self.suspend_if_unsure(node, &mut state);
+        self.suspend_if_unsure(context, &mut state);
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
             let (machine, effects) = state.machine_and_effects();
@@ -45,13 +45,13 @@ impl Queue {
             machine.expire(now, effects);
             got.ready_left = machine.counts().ready;
             // Read before its place is given back.
-            let loaded = node.load(self.store(), &got.delivery.content);
-            self.leaves(node, &mut state, &got.delivery);
+            let loaded = context.load(self.store(), &got.delivery.content);
+            self.leaves(context, &mut state, &got.delivery);
             if let Some(loaded) = loaded {
                 fetched = Some(Fetched { got, loaded });
                 break;
             }
-            self.set_aside(node, &mut state, now, &[Unreadable::of(&got.delivery)]);
+            self.set_aside(context, &mut state, now, &[Unreadable::of(&got.delivery)]);
         }
         if let Some(Fetched { got, .. }) = &fetched {
             state.clients.add_holder(holder);
@@ -59,19 +59,19 @@ impl Queue {
         } else {
             state.clients.traffic.get_empty += 1;
         }
-        self.run(node, now, &mut state, after);
+        self.run(context, now, &mut state, after);
         Ok(fetched)
     }
 
     /// Holds those of these messages that are ready, for this channel; answers which.
     pub(crate) fn hold_chosen(
         &self,
-        node: &Node,
+        context: &QueueContext,
         holder: &Arc<Holder>,
         entries: &[EntryId],
     ) -> Vec<EntryId> {
         let mut state = self.state.lock();
-        if state.deleted || self.has_stepped_down(node, &state) {
+        if state.deleted || self.has_stepped_down(context, &state) {
             return Vec::new();
         }
         state.clients.add_holder(holder);

@@ -15,8 +15,8 @@ use broker_core::queue::{Entry, EntryId};
 use parking_lot::{Mutex, MutexGuard};
 use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
+use super::context::QueueContext;
 use super::{Lane, Queue, QueueState};
-use crate::engine::Node;
 use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{Checkpoint, Ledger};
 use crate::format::ids::first_id_after;
@@ -48,25 +48,25 @@ impl StateLock {
 /// Takes in everything. What cannot be read stops the node: nothing is thrown away silently.
 #[cold]
 fn warm(state: &mut QueueState) {
-    let failing = state.cold.as_ref().and_then(|cold| cold.node.upgrade());
+    let failing = state.cold.as_ref().and_then(|cold| cold.context.upgrade());
     if let Err(error) = state.take_in(u64::MAX) {
         tracing::error!(%error, "failed to read the segment files of a queue");
-        if let Some(node) = &failing {
-            node.fail(&error.to_string());
+        if let Some(context) = &failing {
+            context.fail(&error.to_string());
         }
     }
     let lane = state.cold.take().map(|cold| cold.lane);
     // What a follower decided would be one rule too many; it does this when it begins to lead.
     let leads = failing
         .zip(lane)
-        .is_some_and(|(node, lane)| node.leads(lane));
+        .is_some_and(|(context, lane)| context.leads(lane));
     if leads {
         state.return_handed_out();
     }
 }
 
 pub(crate) struct Cold {
-    node: Weak<Node>,
+    context: Weak<QueueContext>,
     store: StoreId,
     lane: Lane,
     segments: Arc<SegmentStore>,
@@ -84,12 +84,12 @@ pub(crate) struct Cold {
 
 impl QueueState {
     /// Makes the queue cold: its segments and checkpoint are taken in later.
-    pub(crate) fn cool(&mut self, node: &Node, queue: &Queue, checkpoint: Checkpoint) {
+    pub(crate) fn cool(&mut self, context: &QueueContext, queue: &Queue, checkpoint: Checkpoint) {
         self.cold = Some(Box::new(Cold {
-            node: node.me.clone(),
+            context: context.weak_context.clone(),
             store: queue.store(),
             lane: queue.lane,
-            segments: Arc::clone(node.storage.segments()),
+            segments: Arc::clone(context.storage.segments()),
             floor: checkpoint.floor,
             items: Vec::new(),
             taken: 0,
@@ -250,8 +250,8 @@ impl Cold {
         let (Some(group), Some(())) = (next, read.transpose()?) else {
             return Ok(false);
         };
-        if let Some(node) = self.node.upgrade() {
-            node.warming.segments_taken_in(group.len() as u64);
+        if let Some(context) = self.context.upgrade() {
+            context.warming.segments_taken_in(group.len() as u64);
         }
         Ok(true)
     }

@@ -7,19 +7,19 @@ use broker_core::ConsumerTag;
 use broker_core::queue::{
     Consumer, Entry, EntryId, EntryState, Pause, QueueFault, QueueMachine, ReturnCause, Settlement,
 };
+use broker_core::settings::QueueSettings;
 
+use super::context::QueueContext;
 use super::{After, Queue, QueueState};
 use crate::base::clock;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 use crate::format::delivery_state::Counted;
 use crate::format::message_ref::Content;
 
 impl Queue {
     /// Another node leads: consumers and deliveries are its business. Messages stay as the log has
     /// them.
-    pub(crate) fn step_down(&self, node: &Node) {
-        let settings = node.settings_of(self);
+    pub(crate) fn step_down(&self, settings: &QueueSettings) {
         self.with_state(|state| {
             let entries = state.machine.live_from(EntryId(0)).map(|entry| Entry {
                 id: entry.id,
@@ -31,7 +31,7 @@ impl Queue {
                 delivery_count: entry.delivery_count,
                 acquired_count: entry.acquired_count,
             });
-            let mut machine = QueueMachine::new(self.kind, &settings, clock::now());
+            let mut machine = QueueMachine::new(self.kind, settings, clock::now());
             for entry in entries {
                 machine.restore(entry);
             }
@@ -42,21 +42,18 @@ impl Queue {
     /// Whether the node has ceased to lead since a client was let through; to be asked under the lock. Such a client is
     /// treated as if it had come just before: it holds nothing, and its consumers are attached again. Else its end would
     /// go to the next leader only, and it would keep messages for ever once this node leads again.
-    pub(super) fn has_stepped_down(&self, node: &Node, _locked: &QueueState) -> bool {
-        !node.leads(self.lane)
-    }
-
-    /// The log has brought what another node decided: tells the meters and the gate, and lets in who has
-    /// room now.
-    pub(crate) fn tell_kept(self: &Arc<Self>, node: &Node) {
-        let has_room = self.with_state(|state| self.tell_size(node, clock::now(), state));
-        if has_room {
-            self.let_in(node);
-        }
+    pub(super) fn has_stepped_down(&self, context: &QueueContext, _locked: &QueueState) -> bool {
+        !context.leads(self.lane)
     }
 
     /// A message came back to an earlier leader. That counts unless this one has done something with it since.
-    pub(crate) fn returned_before(self: &Arc<Self>, node: &Node, id: EntryId, counted: Counted) {
+    pub(crate) fn returned_before(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        id: EntryId,
+        counted: Counted,
+        after: &mut After,
+    ) {
         self.with_state(|state| {
             let is_news = state.machine.entry(id).is_some_and(|entry| {
                 matches!(entry.state, EntryState::Ready | EntryState::Delayed { .. })
@@ -66,14 +63,14 @@ impl Queue {
                 state.ledger.returned(id, counted);
             }
         });
-        self.enforce_rules(node);
+        self.enforce_rules(context, after);
     }
 
     /// Adds a consumer with what it has in hand from an earlier leader. One that is there already
     /// stays; what it was given and has not in hand was lost on its way, or its ack was, and goes back.
     pub(crate) fn take_back(
         self: &Arc<Self>,
-        node: &Node,
+        context: &QueueContext,
         holder: &Arc<Holder>,
         consumer: Consumer,
         held: &[EntryId],
@@ -82,7 +79,7 @@ impl Queue {
         let now = clock::now();
         let id = consumer.id;
         let mut state = self.state.lock();
-        if self.has_stepped_down(node, &state) {
+        if self.has_stepped_down(context, &state) {
             return Ok(());
         }
         let is_ending = state.is_ending(now);
@@ -106,7 +103,7 @@ impl Queue {
         }
         machine.hold_again(now, holder.id, Some(id), held);
         state.clients.add_consumer(holder, id, tag);
-        self.run(node, now, &mut state, after);
+        self.run(context, now, &mut state, after);
         Ok(())
     }
 }

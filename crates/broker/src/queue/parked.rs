@@ -8,9 +8,9 @@ use broker_core::flow::Place;
 use bytes::Bytes;
 
 use super::admission::Load;
+use super::context::QueueContext;
 use crate::client::channel_state::Holder;
 use crate::client::spill::Spot;
-use crate::engine::Node;
 use crate::format::batch::{self, EntryMeta, NewMessage};
 use crate::log::completion::Origin;
 
@@ -21,7 +21,7 @@ pub(crate) struct ParkedMessage {
     len: u64,
     pub(crate) meta: EntryMeta,
     holder: Arc<Holder>,
-    node: Weak<Node>,
+    context: Weak<QueueContext>,
 }
 
 enum ParkedBytes {
@@ -33,14 +33,14 @@ impl ParkedMessage {
     /// Takes a message's bytes over; `None` when there is no room for it. A part of a commit
     /// always finds room, since its other parts may be in their queues already.
     pub(crate) fn new(
-        node: &Node,
+        context: &QueueContext,
         holder: &Arc<Holder>,
         meta: EntryMeta,
         message: &NewMessage<'_>,
         is_of_commit: bool,
     ) -> Option<Arc<Self>> {
         let len = message.blob_len() as u64;
-        let place = holder.find_place(node, len, is_of_commit);
+        let place = holder.find_place(&context.flow, &context.pressure, len, is_of_commit);
         let mut blob = Vec::with_capacity(len as usize);
         let bytes = match place {
             Place::Nowhere => return None,
@@ -51,16 +51,17 @@ impl ParkedMessage {
             }
             Place::Disk => {
                 batch::put_blob(&mut blob, message);
-                match holder.spill.lock().write(&node.options.data_dir, &[&blob]) {
+                match holder.spill.lock().write(&context.data_dir, &[&blob]) {
                     Ok(spot) => {
-                        node.flow
+                        context
+                            .flow
                             .parked_disk_bytes
                             .fetch_add(len, Ordering::Relaxed);
                         ParkedBytes::Disk(spot)
                     }
                     Err(error) => {
                         tracing::error!(%error, "failed to write a blocked publisher's message to disk");
-                        holder.unpark(node, len, Place::Disk);
+                        holder.unpark(&context.flow, len, Place::Disk);
                         return None;
                     }
                 }
@@ -71,7 +72,7 @@ impl ParkedMessage {
             len,
             meta,
             holder: holder.clone(),
-            node: node.me.clone(),
+            context: context.weak_context.clone(),
         }))
     }
 
@@ -93,7 +94,7 @@ impl ParkedMessage {
 impl Drop for ParkedMessage {
     fn drop(&mut self) {
         // A node that is gone counts nothing.
-        let Some(node) = self.node.upgrade() else {
+        let Some(context) = self.context.upgrade() else {
             return;
         };
         let place = match &self.bytes {
@@ -102,13 +103,13 @@ impl Drop for ParkedMessage {
                 Place::Memory
             }
             ParkedBytes::Disk(spot) => {
-                let parked = &node.flow.parked_disk_bytes;
+                let parked = &context.flow.parked_disk_bytes;
                 parked.fetch_sub(self.len, Ordering::Relaxed);
                 self.holder.spill.lock().release(*spot);
                 Place::Disk
             }
         };
-        self.holder.unpark(&node, self.len, place);
+        self.holder.unpark(&context.flow, self.len, place);
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use broker_core::queue::{Delivery, EntryId};
 
-use super::{After, Lane, Queue, QueueState};
-use crate::engine::Node;
+use super::context::QueueContext;
+use super::{After, Queue, QueueState};
 use crate::format::checkpoint::Ledger;
 use crate::format::delivery_state::{Counted, Standing};
 use crate::format::ids::index_of;
@@ -14,26 +14,26 @@ use crate::format::message_ref::Content;
 
 impl Queue {
     /// A logged message is handed out: after a crash it must come back as redelivered.
-    fn hand_out(&self, node: &Node, ledger: &mut Ledger, delivery: &Delivery<Content>) {
-        let Lane::Group(group) = self.lane else {
+    fn hand_out(&self, context: &QueueContext, ledger: &mut Ledger, delivery: &Delivery<Content>) {
+        let Some(group) = self.lane.group() else {
             return;
         };
         if !delivery.content.is_logged() {
             return;
         }
         if let Some(up_to_index) = ledger.hand_out(index_of(delivery.entry)) {
-            node.groups.handed_out(group, self.id, up_to_index);
+            context.groups.handed_out(group, self.id, up_to_index);
         }
     }
 
     /// Whether deliveries of the queue need a mark in the log that is not there yet. The caller
     /// waits for the group before the first one.
-    pub(crate) fn wants_first_mark(&self, node: &Node) -> Option<u32> {
-        let Lane::Group(group) = self.lane else {
+    pub(crate) fn wants_first_mark(&self, context: &QueueContext) -> Option<u32> {
+        let Some(group) = self.lane.group() else {
             return None;
         };
-        if node.replicates(self.lane) {
-            return (node.leads(self.lane) && self.mark_head(node, group)).then_some(group);
+        if self.lane.is_replicated() {
+            return (context.leads(self.lane) && self.mark_head(context, group)).then_some(group);
         }
         let mut state = self.state.lock();
         if state.ledger.is_marked() {
@@ -41,25 +41,25 @@ impl Queue {
         }
         let newest = state.machine.last_id().map_or(0, index_of);
         if let Some(up_to_index) = state.ledger.hand_out(newest) {
-            node.groups.handed_out(group, self.id, up_to_index);
+            context.groups.handed_out(group, self.id, up_to_index);
         }
         Some(group)
     }
 
     /// For a member that gets a snapshot, and so misses the entry with the mark.
-    pub(crate) fn mark_again(&self, node: &Node) {
+    pub(crate) fn mark_again(&self, context: &QueueContext) {
         let up_to_index = self.state.lock().ledger.handed_out_index();
-        if let (Lane::Group(group), 1..) = (self.lane, up_to_index) {
-            node.groups.handed_out(group, self.id, up_to_index);
+        if let (Some(group), 1..) = (self.lane.group(), up_to_index) {
+            context.groups.handed_out(group, self.id, up_to_index);
         }
     }
 
     /// The node stops in order: what was handed out has come back and is counted exactly.
-    pub(crate) fn take_mark_back(&self, node: &Node) {
-        let Lane::Group(group) = self.lane else {
+    pub(crate) fn take_mark_back(&self, context: &QueueContext) {
+        let Some(group) = self.lane.group() else {
             return;
         };
-        if !node.leads(self.lane) {
+        if !context.leads(self.lane) {
             return;
         }
         let state = self.state.lock_cold();
@@ -72,7 +72,7 @@ impl Queue {
                 .any(|holder| holder.session.is_guest())
             && state.ledger.handed_out_index() > 0
         {
-            node.groups.handed_out(group, self.id, 0);
+            context.groups.handed_out(group, self.id, 0);
         }
     }
 
@@ -83,42 +83,45 @@ impl Queue {
     }
 
     /// Takes in what is on disk, and the deadlines of what was restored begin to count.
-    pub(crate) fn warm_up(self: &Arc<Self>, node: &Node) {
+    pub(crate) fn warm_up(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
         drop(self.state.lock());
-        if node.replication.is_some() {
+        if context.is_clustered() {
             // They may have changed while the node was away.
-            return self.enforce_rules(node);
+            return self.enforce_rules(context, after);
         }
-        let mut after = After::default();
-        self.act(node, &mut after, |_, _, _| {});
-        node.carry_out(self, after);
+        self.act(context, after, |_, _, _| {});
     }
 
     /// This node begins to lead the queue: what may have been delivered before is redelivered, and the
     /// deadlines of what was restored begin to count.
-    pub(crate) fn awake(self: &Arc<Self>, node: &Node) {
-        if !node.leads(self.lane) {
+    pub(crate) fn awake(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
+        if !context.leads(self.lane) {
             return;
         }
-        match node.replicates(self.lane) {
+        match self.lane.is_replicated() {
             true => self.state.lock().take_over(),
             false => self.state.lock().return_handed_out(),
         }
         // Nobody has told this node when it was used last.
         self.touch();
-        self.enforce_rules(node);
+        self.enforce_rules(context, after);
     }
 
     /// A delivery is about to leave. One that needs no ack ends with that.
     #[inline(always)]
-    pub(crate) fn leaves(&self, node: &Node, state: &mut QueueState, delivery: &Delivery<Content>) {
-        match node.replicates(self.lane) {
-            true => self.mark_ahead(node, state, delivery.entry),
-            false => self.hand_out(node, &mut state.ledger, delivery),
+    pub(crate) fn leaves(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        delivery: &Delivery<Content>,
+    ) {
+        match self.lane.is_replicated() {
+            true => self.mark_ahead(context, state, delivery.entry),
+            false => self.hand_out(context, &mut state.ledger, delivery),
         }
         if delivery.no_ack {
             state.memory.leaves(&delivery.content);
-            self.ended(node, state, delivery.entry, &delivery.content);
+            self.ended(context, state, delivery.entry, &delivery.content);
         }
     }
 
@@ -126,7 +129,7 @@ impl Queue {
     #[inline(always)]
     pub(super) fn ended(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &mut QueueState,
         id: EntryId,
         content: &Content,
@@ -135,13 +138,16 @@ impl Queue {
             letters.progress.forget(id);
         }
         if let Some((tier, location)) = content.place() {
-            node.storage.tier(tier).release(self.store(), &[*location]);
+            context
+                .storage
+                .tier(tier)
+                .release(self.store(), &[*location]);
         }
-        if !matches!(self.lane, Lane::Group(_)) || !content.is_logged() {
+        if self.lane.group().is_none() || !content.is_logged() {
             return;
         }
         state.scratch.gone().push(id);
-        if node.replicates(self.lane) {
+        if self.lane.is_replicated() {
             state
                 .uncommitted
                 .get_or_insert_default()
@@ -154,11 +160,11 @@ impl Queue {
     }
 
     /// The log learns of what has left: all of a turn under one lock.
-    pub(crate) fn tell_gone(&self, node: &Node, state: &mut QueueState) {
+    pub(crate) fn tell_gone(&self, context: &QueueContext, state: &mut QueueState) {
         let gone = state.scratch.gone();
-        if let (Lane::Group(group), false) = (self.lane, gone.is_empty()) {
+        if let (Some(group), false) = (self.lane.group(), gone.is_empty()) {
             let ended = state.uncommitted.as_mut().map(|own| &mut own.ended);
-            node.groups.forget(group, self.id, gone, ended);
+            context.groups.forget(group, self.id, gone, ended);
             gone.clear();
         }
     }
@@ -166,7 +172,7 @@ impl Queue {
     /// A message stays in the queue, counted and standing so: the log learns of it.
     pub(super) fn stands(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &mut QueueState,
         id: EntryId,
         counts: (u32, u32),
@@ -174,14 +180,14 @@ impl Queue {
     ) {
         let entry = state.machine.entry(id);
         let logged = entry.is_some_and(|entry| entry.content.is_logged());
-        if let (Lane::Group(group), true) = (self.lane, logged) {
+        if let (Some(group), true) = (self.lane.group(), logged) {
             let counted = Counted {
                 delivery_count: counts.0,
                 acquired_count: counts.1,
                 standing,
             };
             state.ledger.returned(id, counted);
-            node.groups.returned(group, self.id, id, counted);
+            context.groups.returned(group, self.id, id, counted);
         }
     }
 }

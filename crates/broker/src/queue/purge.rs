@@ -6,31 +6,30 @@ use broker_core::queue::{EntryId, HolderId, QueueMachine};
 use broker_core::settings::QueueSettings;
 use broker_core::{ConsumerTag, Timestamp};
 
+use super::context::QueueContext;
 use super::{After, Queue};
 use crate::base::limits::DISPATCH_SLICE;
 use crate::base::{clock, offload};
-use crate::engine::Node;
 use crate::format::message_ref::Content;
 
 impl Queue {
     /// Removes what is ready; answers how many messages.
-    pub(crate) fn purge(self: &Arc<Self>, node: &Node) -> u64 {
-        let (mut purged, mut after) = (0, After::default());
+    pub(crate) fn purge(self: &Arc<Self>, context: &QueueContext, after: &mut After) -> u64 {
+        let mut purged = 0;
         loop {
             let mut slice = 0;
-            self.act(node, &mut after, |machine, _, effects| {
+            self.act(context, after, |machine, _, effects| {
                 slice = machine.purge(DISPATCH_SLICE as u32, effects);
             });
             purged += u64::from(slice);
             if slice < DISPATCH_SLICE as u32 {
-                node.carry_out(self, after);
                 return purged;
             }
         }
     }
 
     /// Ends the queue. Its consumers are told.
-    pub(crate) fn close(self: &Arc<Self>, node: &Node) {
+    pub(crate) fn close(self: &Arc<Self>, context: &QueueContext) {
         let mut state = self.state.lock();
         state.deleted = true;
         state.forget_progress();
@@ -45,14 +44,16 @@ impl Queue {
             })
             .collect();
         let clients = state.clients.send_away();
-        for consumer in clients.tags.keys() {
-            node.remove_attachment(self, *consumer);
+        if let Some(peers) = context.peers() {
+            for consumer in clients.tags.keys() {
+                peers.remove_attachment(self, *consumer);
+            }
         }
         let empty = QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
         let machine = std::mem::replace(&mut state.machine, empty);
         drop(state);
         let (this, messages) = (self.clone(), machine.counts().messages());
-        offload::aside(node.runtime.as_ref(), messages, move || {
+        offload::aside(context.runtime.as_ref(), messages, move || {
             this.give_back(&machine)
         });
         for (holder, tag) in consumers {

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use broker_core::queue::{Delivery, EntryId, HolderId};
 use broker_core::{Millis, Timestamp};
 
+use super::context::QueueContext;
 use super::{Queue, QueueState};
-use crate::engine::Node;
 use crate::format::message_ref::Content;
 use crate::stats::incidents::IncidentKind;
 
@@ -59,7 +59,7 @@ impl Queue {
     /// Takes back what could not be sent. What needs no ack has left the queue already, and is lost.
     pub(super) fn set_aside(
         &self,
-        node: &Node,
+        context: &QueueContext,
         state: &mut QueueState,
         now: Timestamp,
         unreadable: &[Unreadable],
@@ -75,8 +75,8 @@ impl Queue {
         let storms = state.storms.get_or_insert_default();
         storms.set_aside.add(now, kept);
         if let Some(messages) = storms.unreadable.add(now, unreadable.len() as u64) {
-            let why = node.why_unreadable(self.store(), &first.content);
-            node.incident(self, IncidentKind::MessagesUnreadable { messages, why });
+            let why = context.why_unreadable(self.store(), &first.content);
+            context.incident(self, IncidentKind::MessagesUnreadable { messages, why });
         }
     }
 }

@@ -3,11 +3,11 @@
 use broker_core::metadata::QueueId;
 use cluster::{NodeId, Skill};
 
+use super::Replication;
 use super::protocol::{Answer, Call, Wire};
-use crate::engine::Node;
 use crate::engine::backup_source::{Reply, Step};
 
-impl Node {
+impl Replication {
     /// Runs one step of a backup on another node.
     pub(crate) async fn backup_step_on(
         &self,
@@ -15,8 +15,7 @@ impl Node {
         id: u64,
         step: Step,
     ) -> Result<Reply, String> {
-        let links = self.replication.as_ref().map(|own| &own.links);
-        if links.is_some_and(|links| links.is_up(node) && !links.has(node, Skill::Backups)) {
+        if self.links.is_up(node) && !self.links.has(node, Skill::Backups) {
             return Err("it runs a release without backups; upgrade it first".to_owned());
         }
         match self.ask(node, QueueId(0), Call::Backup { id, step }).await {
@@ -27,12 +26,12 @@ impl Node {
 
     /// Runs a step that the coordinator asks for.
     pub(super) fn backup_step_for(&self, coordinator: NodeId, number: u64, id: u64, step: Step) {
-        let Some(node) = self.me.upgrade() else {
+        let Some(this) = self.weak_self.upgrade() else {
             return;
         };
         tokio::spawn(async move {
-            let answer = Answer::Backup(node.backup.run(&node, id, step).await);
-            node.say(coordinator, &Wire::Answered { number, answer });
+            let answer = Answer::Backup(this.backup.run(&this.engine, id, step).await);
+            this.say(coordinator, &Wire::Answered { number, answer });
         });
     }
 }

@@ -8,7 +8,7 @@ use broker_core::metadata::QueueId;
 use storage::{ReplayedRecord, StoreId, StreamId};
 
 use super::Replication;
-use crate::engine::Node;
+use crate::engine::restore::{restore_batch, restore_queue};
 use crate::format::checkpoint::Checkpoint;
 use crate::queue::Queue;
 
@@ -36,16 +36,11 @@ impl Replication {
 
     /// A batch for a queue that could not be found. Answers the queue if it was declared in the
     /// meantime; keeps the batch if the news of the queue is still to come.
-    pub(crate) fn early(
-        &self,
-        node: &Node,
-        queue: QueueId,
-        record: &ReplayedRecord,
-    ) -> Option<Arc<Queue>> {
+    pub(crate) fn early(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>> {
         let mut early = self.early.lock();
         // Looked for again under the lock under which it is published.
-        let found = node.queue(queue);
-        if found.is_some() || node.knows_of(queue) {
+        let found = self.queue(queue);
+        if found.is_some() || self.knows_of(queue) {
             return found;
         }
         let batches = early.batches.get(&queue);
@@ -99,5 +94,20 @@ impl Replication {
         let batches = early.batches.remove(&queue).unwrap_or_default();
         early.count -= batches.len();
         publish(batches);
+    }
+
+    /// Restores a newly declared queue from its checkpoint and its early batches, and publishes it.
+    pub(super) fn publish_declared(&self, queue: &Arc<Queue>) {
+        let checkpoint = self.claim(queue.store()).unwrap_or_default();
+        restore_queue(self, queue, checkpoint);
+        self.take_early(queue.id, |batches| {
+        for early in batches {
+            let kept = restore_batch(self, &early, &mut |target| { (target == queue.id.0).then(|| queue.clone()) });
+            if let Err(error) = kept {
+                tracing::error!(queue = %queue.name, %error, "failed to read a batch that arrived before its queue was declared");
+            }
+        }
+        self.publish_queue(queue.clone());
+    });
     }
 }

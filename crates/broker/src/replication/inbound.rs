@@ -7,11 +7,11 @@ use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause};
 use bytes::Bytes;
 use cluster::{Acquaintance, NodeId, Service};
 
+use super::Replication;
 use super::protocol::{self, Call, Wire};
-use crate::engine::Node;
 use crate::queue::After;
 
-impl Service for Node {
+impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
         match protocol::read(&message) {
             Some(message) => self.hear(from, message),
@@ -23,8 +23,7 @@ impl Service for Node {
     }
 
     fn knows(&self, node: NodeId) -> Acquaintance {
-        let replication = self.replication.as_ref();
-        replication.map_or(Acquaintance::Stranger, |own| own.acquaintance(node))
+        self.acquaintance(node)
     }
 
     fn join(&self, node: NodeId, address: &str) {
@@ -32,17 +31,13 @@ impl Service for Node {
     }
 
     fn drained(&self) {
-        if let Some(replication) = &self.replication {
-            replication.inward.resume(self);
-        }
+        self.inward.resume(self);
     }
 
     fn up(&self, node: NodeId) {
-        if let Some(replication) = &self.replication {
-            replication.introduce();
-            replication.hearsay.tell_again();
-            self.elsewhere.tell_again();
-        }
+        self.introduce();
+        self.hearsay.tell_again();
+        self.elsewhere.tell_again();
         self.unsettle(node);
         self.say(node, &Wire::Renew);
         self.begin_anew(node);
@@ -54,13 +49,10 @@ impl Service for Node {
         self.unsettle(node);
         self.elsewhere.forget(node);
         self.give_up_published(node);
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        replication.told.forget(node);
+        self.told.forget(node);
         self.flow.alarms.set_elsewhere(node.0, false, false);
-        replication.hearsay.forget(node);
-        let gone: BTreeSet<HolderId> = replication
+        self.hearsay.forget(node);
+        let gone: BTreeSet<HolderId> = self
             .inward
             .holders
             .iter()
@@ -80,12 +72,12 @@ impl Service for Node {
             }
         }
         for holder in gone {
-            replication.inward.holders.remove(&holder);
+            self.inward.holders.remove(&holder);
         }
     }
 }
 
-impl Node {
+impl Replication {
     fn hear(&self, from: NodeId, message: Wire) {
         match message {
             Wire::Call {
@@ -104,14 +96,12 @@ impl Node {
                 call,
             } => self.called(from, number, queue, call),
             Wire::Answered { number, answer } => {
-                if let Some(replication) = &self.replication {
-                    replication.calls.answered(number, answer);
-                }
+                self.calls.answered(number, answer);
             }
             Wire::Cancel { queue, consumer } => {
-                if let Some(queue) = self.led(queue) {
+                if let Some(queue) = self.led_queue(queue) {
                     let mut after = After::default();
-                    queue.remove_consumer(self, ConsumerId(consumer), &mut after);
+                    self.remove_consumer(&queue, ConsumerId(consumer), &mut after);
                     self.carry_out(&queue, after);
                 }
             }
@@ -121,7 +111,7 @@ impl Node {
                 entries,
                 how,
             } => {
-                if let Some(queue) = self.led(queue) {
+                if let Some(queue) = self.led_queue(queue) {
                     let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
                     let mut after = After::default();
                     let how = how.settlement();
@@ -134,7 +124,7 @@ impl Node {
                 holder,
                 cause,
             } => {
-                if let Some(queue) = self.led(queue) {
+                if let Some(queue) = self.led_queue(queue) {
                     self.end_guest(&queue, HolderId(holder), cause.cause());
                 }
             }
@@ -143,7 +133,7 @@ impl Node {
                 consumer,
                 why,
             } => {
-                if let Some(queue) = self.led(queue) {
+                if let Some(queue) = self.led_queue(queue) {
                     queue.pause(ConsumerId(consumer), Pause::from_bits(why));
                 }
             }
@@ -152,7 +142,7 @@ impl Node {
                 consumer,
                 why,
             } => {
-                if let Some(queue) = self.led(queue) {
+                if let Some(queue) = self.led_queue(queue) {
                     self.resume_guest(&queue, ConsumerId(consumer), Pause::from_bits(why));
                 }
             }
@@ -182,8 +172,10 @@ impl Node {
                 holder,
                 entry,
             } => {
-                if let Some(queue) = self.led(queue) {
-                    queue.extend(self, HolderId(holder), EntryId(entry));
+                if let Some(queue) = self.led_queue(queue) {
+                    self.with_queue(&queue, |after| {
+                        queue.extend(self, HolderId(holder), EntryId(entry), after)
+                    });
                 }
             }
             Wire::Reason {
@@ -192,14 +184,14 @@ impl Node {
                 entry,
                 reason,
             } => {
-                if let Some(queue) = self.led(queue) {
+                if let Some(queue) = self.led_queue(queue) {
                     queue.note_reason(HolderId(holder), EntryId(entry), &reason);
                 }
             }
-            Wire::Stay { queue } => self.led(queue).iter().for_each(|queue| queue.stay()),
+            Wire::Stay { queue } => self.led_queue(queue).iter().for_each(|queue| queue.stay()),
             Wire::Blocked { queue, reports } => {
-                if let Some(queue) = self.led(queue) {
-                    queue.on_blocked_channels(self, from.0, reports);
+                if let Some(queue) = self.led_queue(queue) {
+                    self.on_blocked_channels(&queue, from.0, reports);
                 }
             }
             Wire::Granted {
@@ -208,7 +200,7 @@ impl Node {
                 leader,
             } => {
                 if let Some(queue) = self.queue(QueueId(queue)) {
-                    queue.on_grants(self, &grants, leader);
+                    self.on_grants(&queue, &grants, leader);
                 }
             }
             Wire::Renew => {
@@ -237,7 +229,7 @@ impl Node {
                 channel,
                 entries,
             } => {
-                if self.led(queue).is_some() {
+                if self.led_queue(queue).is_some() {
                     let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
                     let holder = (HolderId(holder), channel);
                     self.guest_holds(from, QueueId(queue), holder, &entries);
@@ -245,9 +237,7 @@ impl Node {
             }
             Wire::Mark { group, mark } => self.mark_log(from, group, mark),
             Wire::Marked { group, mark } => {
-                if let Some(replication) = &self.replication {
-                    replication.settled.logged(group, mark);
-                }
+                self.settled.logged(group, mark);
             }
             Wire::Size {
                 queue,
@@ -255,14 +245,10 @@ impl Node {
                 bytes,
             } => self.heard_size(QueueId(queue), messages, bytes),
             Wire::Figures(figures) => {
-                if let Some(replication) = &self.replication {
-                    replication.hearsay.hear(from, figures);
-                }
+                self.hearsay.hear(from, figures);
             }
             Wire::ExtendedFigures(figures) => {
-                if let Some(replication) = &self.replication {
-                    replication.hearsay.hear_extended(from, figures);
-                }
+                self.hearsay.hear_extended(from, figures);
             }
             Wire::Applied { index } => self.wait_no_more([from], index),
             Wire::Excused { index, nodes } => {
@@ -279,23 +265,17 @@ impl Node {
             }
             Wire::Alarms { memory, disk } => self.heard_alarms(from, memory, disk),
             Wire::Maintenance { is_drained } => {
-                if let Some(replication) = &self.replication {
-                    replication.heard_maintenance(from, is_drained);
-                }
+                self.heard_maintenance(from, is_drained);
             }
             Wire::Rebalance => {
-                if let Some(replication) = &self.replication {
-                    replication.balance_now();
-                }
+                self.balance_now();
             }
         }
     }
 
     /// One way of the link to the node is new: what was said before may not have arrived.
     fn begin_anew(&self, node: NodeId) {
-        if let Some(replication) = &self.replication {
-            replication.told.forget(node);
-        }
+        self.told.forget(node);
         self.answer_anew(node);
         self.ways_changed();
     }

@@ -1,5 +1,7 @@
 //! The logs of the replica groups in the journal: their replay at a start, and their checkpoints.
 
+use std::sync::Weak;
+
 use cluster::{LogFault, LogNotes, ReplayedLog};
 use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
 
@@ -7,23 +9,19 @@ use super::Replication;
 use super::membership::identity;
 use crate::base::data_dir::RESTORED;
 use crate::base::error::OpenError;
-use crate::engine::Node;
+use crate::engine::Engine;
 use crate::format::ids::{METADATA_STREAM, control_store, stream_of, stream_of_control};
-use crate::format::journal_index::Files;
-use crate::options::BrokerOptions;
 
 impl Replication {
     /// Reads the node's identity and the groups' saved states, before the journal is replayed.
-    pub(crate) fn prepare(
-        &self,
-        recovery: &Recovery,
-        options: &BrokerOptions,
-    ) -> Result<(), OpenError> {
-        let identity = identity::load(&options.data_dir, self.options.node)?;
+    pub(crate) fn prepare(&self, recovery: &Recovery) -> Result<(), OpenError> {
+        let identity = identity::load(&self.data_dir, self.options.node)?;
         self.identity.get_or_init(|| identity);
-        let streams = (1..=options.groups).map(stream_of).chain([METADATA_STREAM]);
+        let streams = (1..=self.group_count)
+            .map(stream_of)
+            .chain([METADATA_STREAM]);
         let mut logs = self.logs.lock();
-        let is_restored = options.data_dir.join(RESTORED).exists();
+        let is_restored = self.data_dir.join(RESTORED).exists();
         for stream in streams {
             let saved = recovery.checkpoint(control_store(stream))?;
             let saved = saved.as_ref().map(|saved| &saved.blob[..]);
@@ -37,7 +35,8 @@ impl Replication {
     }
 
     /// Takes a record of a replicated group out of the replay.
-    pub(crate) fn replay(&self, files: &Files, record: &ReplayedRecord) -> Result<bool, OpenError> {
+    pub(crate) fn replay(&self, record: &ReplayedRecord) -> Result<bool, OpenError> {
+        let files = &self.files;
         let mut logs = self.logs.lock();
         let ReplayedRecord {
             at, stream, index, ..
@@ -73,8 +72,8 @@ impl Replication {
 
     /// Whether every group has applied its entries in the file, those without a batch too. An entry that is
     /// written and not committed is nowhere else on this member, and neither is a batch that waits for the news of its queue.
-    pub(crate) fn has_applied(&self, node: &Node, file: FileId) -> bool {
-        let files = &node.files;
+    pub(crate) fn has_applied(&self, file: FileId) -> bool {
+        let files = &self.files;
         let last_of = |stream| files.indexes(file, stream).map_or(0, |(_, last)| last);
         let metadata = self.metadata();
         // The queues last: those of an entry are noted when it is applied.
@@ -84,18 +83,13 @@ impl Replication {
                 .all(|(number, group)| group.has_applied(last_of(stream_of(number))))
             && files
                 .newest_queue(file)
-                .is_none_or(|queue| node.knows_of(queue))
+                .is_none_or(|queue| self.knows_of(queue))
     }
 
     /// Writes a group's own state for a journal file that is being flushed.
-    pub(crate) fn checkpoint(
-        &self,
-        files: &Files,
-        store: StoreId,
-        out: &mut Vec<u8>,
-    ) -> Option<u64> {
+    pub(crate) fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
         let stream = stream_of_control(store)?;
-        let flushed = files.flushed(stream);
+        let flushed = self.files.flushed(stream);
         if stream == METADATA_STREAM {
             return self.metadata()?.checkpoint(flushed, out);
         }
@@ -103,7 +97,8 @@ impl Replication {
     }
 
     /// A journal file is gone: logs need not keep what is in checkpoints.
-    pub(crate) fn released(&self, files: &Files) {
+    pub(crate) fn released(&self) {
+        let files = &self.files;
         if let Some(metadata) = self.metadata() {
             metadata.covered(files.flushed(METADATA_STREAM));
         }
@@ -115,27 +110,27 @@ impl Replication {
 
 /// Where a group's records lie, for the flush of their files.
 pub(super) struct Notes {
-    pub(super) node: std::sync::Weak<Node>,
+    pub(super) engine: Weak<Engine>,
     pub(super) stream: StreamId,
 }
 
 impl LogNotes for Notes {
     fn truncated(&self, last_index: u64) {
-        if let Some(node) = self.node.upgrade() {
-            node.files.truncate(self.stream, last_index);
+        if let Some(engine) = self.engine.upgrade() {
+            engine.files.truncate(self.stream, last_index);
         }
     }
 
     fn durable(&self, at: Position, index: Option<u64>) {
-        let Some(node) = self.node.upgrade() else {
+        let Some(engine) = self.engine.upgrade() else {
             return;
         };
         let store = control_store(self.stream);
         match index {
-            Some(index) => node.files.note_store(Some(at), self.stream, index, store),
+            Some(index) => engine.files.note_store(Some(at), self.stream, index, store),
             None => {
                 let control = cluster::control_stream(self.stream);
-                node.files.note_store(Some(at), control, 0, store);
+                engine.files.note_store(Some(at), control, 0, store);
             }
         }
     }

@@ -14,10 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::Replication;
 use super::protocol::{self, Answer, Call, Wire, WireFault};
 use crate::base::limits::REMOTE_CALL_MS_MAX;
-use crate::engine::Node;
-use crate::log::LOCAL_LANE;
 use crate::queue::{Lane, Queue};
 
 /// How soon a leader is looked for again: at first it has most likely not heard yet of a queue that is new.
@@ -67,19 +66,16 @@ pub(super) fn leaderless(queue: &Queue) -> Refusal {
     Refusal::NoMajority { what: what.into() }
 }
 
-impl Node {
+impl Replication {
     /// Which node decides in the queue.
     pub(crate) fn place(&self, queue: &Queue) -> Place {
-        let Some(replication) = &self.replication else {
-            return Place::Here;
-        };
         match queue.lane {
-            Lane::Group(LOCAL_LANE) | Lane::Inline => Place::Here,
+            Lane::Group(_) | Lane::Inline => Place::Here,
             Lane::Away(_) => Place::At(NodeId(queue.home.0)),
-            Lane::Group(group) => match replication.group(group) {
+            Lane::Replicated(group) => match self.group(group) {
                 Some(group) if group.is_leading() => Place::Here,
                 Some(group) => match group.leader() {
-                    Some(leader) if leader != replication.me() => Place::At(leader),
+                    Some(leader) if leader != self.me() => Place::At(leader),
                     _ => Place::Nowhere,
                 },
                 None => Place::Nowhere,
@@ -87,22 +83,15 @@ impl Node {
         }
     }
 
-    /// Whether another node decides in the queue, or none.
-    pub(crate) fn is_away(&self, queue: &Queue) -> bool {
-        self.replication.is_some() && self.place(queue) != Place::Here
-    }
-
     pub(super) fn say(&self, to: NodeId, message: &Wire) -> bool {
-        let (Some(replication), Some(bytes)) = (&self.replication, protocol::write(message)) else {
+        let Some(bytes) = protocol::write(message) else {
             return false;
         };
-        replication.links.message(to, &bytes)
+        self.links.message(to, &bytes)
     }
 
     pub(super) fn runs_errands(&self, node: NodeId) -> bool {
-        self.replication
-            .as_ref()
-            .is_some_and(|own| own.links.has(node, Skill::Errands))
+        self.links.has(node, Skill::Errands)
     }
 
     pub(super) async fn ask(&self, to: NodeId, queue: QueueId, call: Call) -> Option<Answer> {
@@ -117,7 +106,7 @@ impl Node {
         call: Call,
         patience: Duration,
     ) -> Option<Answer> {
-        let calls = &self.replication.as_ref()?.calls;
+        let calls = &self.calls;
         let call = match call {
             Call::Declared | Call::EndIf { .. } if !self.runs_errands(to) => Call::Counts,
             Call::AttachAs(attach, _) if !self.runs_errands(to) => Call::Attach(attach),
@@ -169,12 +158,12 @@ impl Node {
                 return Err(CallError::Fault(QueueFault::BeingDeleted));
             }
             // rabbitmq: a queue with one home is away with it, and nobody waits for that.
-            if let (Lane::Away(_), Some(replication)) = (queue.lane, &self.replication)
+            if let Lane::Away(_) = queue.lane
                 && let home = NodeId(queue.home.0)
-                && !replication.links.is_up(home)
+                && !self.links.is_up(home)
             {
                 return Err(CallError::Refused(Refusal::QueueDown {
-                    node: replication.name_of(home).into(),
+                    node: self.name_of(home).into(),
                     queue: queue.name.clone(),
                     vhost: queue.vhost.clone(),
                 }));

@@ -1,7 +1,6 @@
 //! Opens the links and the replica groups of a node.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{
@@ -13,12 +12,12 @@ use tokio::time::Instant;
 use super::Replication;
 use super::journal::Notes;
 use super::membership::nodes;
+use super::metadata_group::ReplicatedMetadata;
+use super::queue_group::ReplicatedGroup;
 use crate::base::data_dir::{self, RESTORED};
 use crate::base::error::OpenError;
-use crate::engine::Node;
-use crate::engine::apply::QueueGroup;
-use crate::engine::metadata_machine::MetadataMachine;
 use crate::format::ids::{METADATA_STREAM, stream_of};
+use crate::log::leadership::Leadership;
 
 /// How long a node that starts for the first time waits for its groups to begin.
 const BEGIN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -29,13 +28,13 @@ impl Replication {
     /// Opens the groups and the links. The journal must run.
     pub(crate) fn open(
         &self,
-        node: &Arc<Node>,
+
         journal: &storage::Journal<cluster::Tag>,
         commits: &cluster::CommitShards,
     ) -> Result<(), OpenError> {
         let runtime = tokio::runtime::Handle::current();
         let options = &self.options;
-        let dir = &node.options.data_dir;
+        let dir = &self.data_dir;
         let is_restored = dir.join(RESTORED).exists();
         if is_restored {
             tracing::warn!(
@@ -71,27 +70,30 @@ impl Replication {
                 identity: self.identity().clone(),
                 security: options.security.clone(),
             };
-            let service: std::sync::Weak<Node> = node.me.clone();
-            self.links.serve(service);
+            self.links.serve(self.weak_self.clone());
             let transport = TcpTransport::start(&self.links, listener, tcp);
             self.nodes.connect(transport);
-            let machine = Arc::new(MetadataMachine::new(node.me.clone()));
+            let machine = Arc::new(ReplicatedMetadata::new(self));
             let members = self.nodes.numbers();
             let metadata = self
-                .open_group(node, METADATA_STREAM, machine, &members, journal, commits)
+                .open_group(METADATA_STREAM, machine, &members, journal, commits)
                 .await?;
-            let set = self.metadata.set(metadata).is_ok();
+            let set = self.metadata_group.set(metadata).is_ok();
             let mut groups = Vec::new();
-            for group in 1..=node.options.groups {
+            for group in 1..=self.group_count {
                 let stream = stream_of(group);
-                let machine = Arc::new(QueueGroup::new(node.me.clone(), stream));
+                let machine = Arc::new(ReplicatedGroup::new(self, stream));
                 let members = self.members_of(group);
                 groups.push(
-                    self.open_group(node, stream, machine, &members, journal, commits)
+                    self.open_group(stream, machine, &members, journal, commits)
                         .await?,
                 );
             }
-            let set = set && self.groups.set(groups).is_ok();
+            let leaders = groups
+                .iter()
+                .map(|group| group.clone() as Arc<dyn Leadership>);
+            self.leaders.open(leaders.collect());
+            let set = set && self.queue_groups.set(groups).is_ok();
             debug_assert!(set, "the groups are opened once");
             if is_restored {
                 data_dir::unmark(dir, RESTORED).map_err(|source| storage::StorageError::Io {
@@ -100,9 +102,9 @@ impl Replication {
                     source,
                 })?;
             }
-            tokio::spawn(nodes::tend(node.me.clone()));
+            tokio::spawn(nodes::tend(self.weak_self.clone()));
             if options.alone {
-                tokio::spawn(nodes::forget_others(node.me.clone()));
+                tokio::spawn(nodes::forget_others(self.weak_self.clone()));
             }
             Ok(())
         })
@@ -110,7 +112,7 @@ impl Replication {
 
     async fn open_group<M: cluster::SnapshotMachine>(
         &self,
-        node: &Arc<Node>,
+
         stream: StreamId,
         machine: Arc<M>,
         members: &[NodeId],
@@ -124,7 +126,7 @@ impl Replication {
         log.continue_control(journal.last_index(cluster::control_stream(stream)));
         let disk = JournalDisk::open(stream, journal.clone(), commits);
         let notes = Arc::new(Notes {
-            node: node.me.clone(),
+            engine: self.weak_engine.clone(),
             stream,
         });
         let times = RaftTimes::default();
@@ -154,7 +156,7 @@ impl Replication {
     /// A change that this node has asked for since its start is applied, and so are all before it.
     pub(crate) fn has_started(&self) {
         self.identity().set_blank(false);
-        self.is_starting.store(false, Ordering::Release);
+        self.finish_start();
     }
 
     /// Whoever hears that all nodes are ready may take one away. Bounded by [`BEGIN_TIME_MAX`]: one may be gone already.

@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use broker_core::Timestamp;
 use parking_lot::Mutex;
+use storage::{Storage, StorageError};
 
-use crate::engine::Node;
+use super::alarm::Alarms;
 
 /// Kept free beyond the limit for acks, which need room before they give any.
 pub const RESERVE_FOR_ACKS_BYTES: u64 = 64 << 20;
@@ -47,25 +48,29 @@ impl DiskSpace {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Looks. A publisher's brake comes as late as this is called.
-    pub(crate) fn look(&self, node: &Node, now: Timestamp) {
-        match node.storage.free_bytes() {
-            Ok(free_bytes) => self.found(node, free_bytes),
-            // What is written now goes to files that nobody will find.
-            Err(error) if error.is_not_found() => node.fail(&error.to_string()),
-            Err(error) => tracing::warn!(%error, "failed to determine free disk space"),
+    /// Measures the free space, and sets or clears the disk alarm. Returns whether the alarm changed.
+    ///
+    /// # Errors
+    /// The data directory is gone: what is written now goes to files that nobody will find.
+    pub(crate) fn check(&self, storage: &Storage, alarms: &Alarms) -> Result<bool, StorageError> {
+        match storage.free_bytes() {
+            Ok(free_bytes) => Ok(self.found(storage, alarms, free_bytes)),
+            Err(error) if error.is_not_found() => Err(error),
+            Err(error) => {
+                tracing::warn!(%error, "failed to determine free disk space");
+                Ok(false)
+            }
         }
-        self.sample(node, now);
     }
 
-    fn found(&self, node: &Node, free_bytes: u64) {
+    fn found(&self, storage: &Storage, alarms: &Alarms, free_bytes: u64) -> bool {
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
-        let alarms = &node.flow.alarms;
+
         let limit_bytes = alarms.disk_free_limit();
         let low = free_bytes < limit_bytes.saturating_add(RESERVE_FOR_ACKS_BYTES)
-            || node.storage.is_disk_full();
+            || storage.is_disk_full();
         if !alarms.set_low_on_disk(low) {
-            return;
+            return false;
         }
         if low {
             tracing::error!(
@@ -84,19 +89,20 @@ impl DiskSpace {
                  blocks publishers)"
             );
         }
-        if let Err(error) = node.storage.be_frugal(low) {
+        if let Err(error) = storage.be_frugal(low) {
             tracing::warn!(%error, "failed to delete unused journal files");
         }
-        node.tell_alarms_over();
+        true
     }
 
-    fn sample(&self, node: &Node, now: Timestamp) {
+    /// Notes the disk usage for the forecast, at most once a second.
+    pub(crate) fn sample(&self, storage: &Storage, now: Timestamp) {
         let mut samples = self.samples.lock();
         let last = samples.back().map(|sample| sample.at);
         if last.is_some_and(|last| now.0 < last.0 + SAMPLE_EVERY_MS) {
             return;
         }
-        let used_bytes = node.storage.disk_usage().total_bytes();
+        let used_bytes = storage.disk_usage().total_bytes();
         samples.push_back(Sample {
             at: now,
             used_bytes,

@@ -9,11 +9,11 @@ use broker_core::refusal::{Permission, Tenant, TenantThing};
 use broker_core::router::carbon_copy_keys;
 use broker_core::{Refusal, UserName, VhostName};
 
+use super::node::Node;
 use crate::base::limits::ROUTES_CACHED_MAX;
 use crate::base::names::is_same_name;
 use crate::client::connection_state::{SessionOptions, SessionShared};
 use crate::client::rate_limit::{self, Pace};
-use crate::engine::Node;
 
 pub(crate) struct Access {
     user: UserName,

@@ -31,9 +31,9 @@ use tokio::time::timeout;
 
 use self::publish_counts::Sending;
 use super::access::Access;
+use super::node::Node;
 use crate::base::clock;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 use crate::engine::route_cache::RouteCache;
 use crate::engine::transient::InlineTurn;
 use crate::log::LOCAL_LANE;
@@ -51,7 +51,7 @@ const LOGGED_WITHIN: Duration = Duration::from_millis(500);
 
 /// A channel of a session. Its owner must call [`Channel::close`] when it ends.
 pub struct Channel {
-    node: Arc<Node>,
+    node: Node,
     holder: Arc<Holder>,
     mode: ChannelMode,
     access: Access,
@@ -89,7 +89,7 @@ pub struct Channel {
 }
 
 impl Channel {
-    pub(crate) fn new(node: Arc<Node>, holder: Arc<Holder>) -> Self {
+    pub(crate) fn new(node: Node, holder: Arc<Holder>) -> Self {
         let access = Access::new(&holder.session.options);
         Self {
             node,
@@ -207,7 +207,7 @@ impl Channel {
         let pause = broker_core::queue::Pause::CHANNEL_FLOW;
         for (queue, consumer) in self.consumers.values() {
             if active {
-                queue.resume(&self.node, *consumer, pause);
+                self.node.resume(queue, *consumer, pause);
             } else {
                 self.node.pause(queue, *consumer, pause);
             }
@@ -243,7 +243,7 @@ impl Channel {
             place.map(|place| channels.remove(place)).is_ok()
         };
         if ended {
-            self.node.traffic.channel_closed(&self.holder);
+            self.holder.record_close(&self.node.stats);
         }
         session.signals.forget_channel(self.holder.number);
     }

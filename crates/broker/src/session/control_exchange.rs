@@ -16,8 +16,8 @@ use amqp::Properties;
 use broker_core::Refusal;
 
 use super::channel::Publish;
+use super::node::Node;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 
 const PREFIX: &str = "sluicemq.";
 const CHANNEL_HEADER: &str = "channel";

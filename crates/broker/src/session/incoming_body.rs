@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use broker_core::Refusal;
 
+use super::node::Node;
 use crate::base::limits::{INCOMING_DISK_BYTES_MAX, INCOMING_EXEMPT_BYTES};
 use crate::client::connection_state::SessionShared;
-use crate::engine::Node;
 
 /// A complete body exists so many times while it is routed: as received, in its batch, and in the
 /// journal's write buffer.
@@ -28,7 +28,7 @@ const HEADROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The partial messages of one connection, by channel.
 pub struct IncomingBodies {
-    node: Arc<Node>,
+    node: Node,
     session: Arc<SessionShared>,
     /// The bytes that count as this connection's memory.
     memory_bytes: u64,
@@ -48,7 +48,7 @@ struct Region {
 
 /// A complete body that is being routed; see [`IncomingBodies::begin_routing`].
 pub struct RoutedBody {
-    node: Arc<Node>,
+    node: Node,
     bytes: usize,
 }
 
@@ -59,7 +59,7 @@ impl Drop for RoutedBody {
 }
 
 impl IncomingBodies {
-    pub(crate) fn new(node: Arc<Node>, session: Arc<SessionShared>) -> Self {
+    pub(crate) fn new(node: Node, session: Arc<SessionShared>) -> Self {
         Self {
             node,
             session,
@@ -112,7 +112,7 @@ impl IncomingBodies {
         let file = match &self.file {
             Some(file) => file,
             None => {
-                let file = tempfile::tempfile_in(&self.node.options.data_dir);
+                let file = tempfile::tempfile_in(&self.node.data_dir);
                 self.file.insert(file.map_err(unbuffered)?)
             }
         };

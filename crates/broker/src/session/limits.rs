@@ -8,9 +8,10 @@ use std::num::NonZeroU64;
 use broker_core::metadata::TenantCounts;
 use broker_core::{Refusal, UserName, VhostName};
 
+use super::node::Node;
 use crate::client::connection_state::{SessionOptions, SessionShared};
 use crate::client::rate_limit::Pace;
-use crate::engine::Node;
+use crate::replication::gossip::tenant_usage::Open;
 
 impl Node {
     /// Open connections of the vhost, and of the user; none where nobody limits them, for all are looked at.
@@ -20,7 +21,7 @@ impl Node {
             return TenantCounts::default();
         }
         let mut open = self.tenant_counts(options, |_| 1);
-        open += self.elsewhere.counts(user, vhost, |open| open.connections);
+        open += self.remote_counts(user, vhost, |open| open.connections);
         open
     }
 
@@ -31,7 +32,7 @@ impl Node {
             return Ok(());
         }
         let mut open = self.tenant_counts(&session.options, |other| other.channels.lock().len());
-        open += self.elsewhere.counts(user, vhost, |open| open.channels);
+        open += self.remote_counts(user, vhost, |open| open.channels);
         self.metadata.read().check_channel(user, vhost, open)
     }
 
@@ -43,7 +44,7 @@ impl Node {
         }
         let mut running =
             self.tenant_counts(&session.options, |other| self.consumers_of_session(other));
-        running += self.elsewhere.counts(user, vhost, |open| open.consumers);
+        running += self.remote_counts(user, vhost, |open| open.consumers);
         self.metadata.read().check_consumer(user, vhost, running)
     }
 
@@ -64,6 +65,19 @@ impl Node {
             }
         }
         counts
+    }
+
+    /// What a user, and all users of a vhost, have open on the other nodes.
+    fn remote_counts(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+        thing: impl Fn(Open) -> u64,
+    ) -> TenantCounts {
+        match &self.replication {
+            Some(replication) => replication.elsewhere.counts(user, vhost, thing),
+            None => TenantCounts::default(),
+        }
     }
 }
 

@@ -8,8 +8,6 @@ use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use crate::queue::Queue;
-
 /// How surely dead letters reach their targets; the index of a [`DeathCounts`] row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DeathStrategy {
@@ -66,12 +64,17 @@ struct Untold {
 
 impl DeathLog {
     /// A message died.
-    pub(crate) fn died(&self, queue: &Queue, reason: DeathReason, strategy: DeathStrategy) {
+    pub(crate) fn died(
+        &self,
+        (id, vhost, name): (QueueId, &VhostName, &QueueName),
+        reason: DeathReason,
+        strategy: DeathStrategy,
+    ) {
         let mut untold = self.untold.lock();
-        let deaths = untold.entry((queue.id, reason, strategy));
+        let deaths = untold.entry((id, reason, strategy));
         let deaths = deaths.or_insert_with(|| Untold {
-            vhost: queue.vhost.clone(),
-            queue: queue.name.clone(),
+            vhost: vhost.clone(),
+            queue: name.clone(),
             messages: 0,
         });
         deaths.messages += 1;

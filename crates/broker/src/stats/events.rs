@@ -3,13 +3,14 @@
 //! Nothing is kept: a listener that is too slow loses the oldest events and learns how many. When
 //! nobody listens, telling costs one look at a counter.
 
-use broker_core::VhostName;
+use std::net::SocketAddr;
+
 use broker_core::metadata::MetadataEvent;
+use broker_core::{UserName, VhostName};
 use tokio::sync::broadcast;
 
 use super::incidents::Incident;
 use crate::base::clock;
-use crate::client::connection_state::SessionShared;
 
 /// Events that wait for the slowest listener.
 const EVENTS_WAITING_MAX: usize = 4_096;
@@ -95,21 +96,21 @@ impl Events {
         });
     }
 
-    pub(crate) fn connection(&self, session: &SessionShared, opened: bool) {
-        if session.is_internal() {
-            return;
-        }
+    /// Reports that a client's connection was opened or closed.
+    pub(crate) fn connection(
+        &self,
+        (peer, local): (SocketAddr, SocketAddr),
+        user: &UserName,
+        vhost: &VhostName,
+        opened: bool,
+    ) {
         let name = if opened {
             "connection.created"
         } else {
             "connection.closed"
         };
-        let options = &session.options;
-        self.tell(name, Some(&options.vhost), || {
-            format!(
-                "{} -> {} user={}",
-                options.peer, options.local, options.user
-            )
+        self.tell(name, Some(vhost), || {
+            format!("{peer} -> {local} user={user}")
         });
     }
 

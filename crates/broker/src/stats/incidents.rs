@@ -10,7 +10,6 @@ use broker_core::{ConsumerTag, QueueName, VhostName};
 use parking_lot::Mutex;
 
 use crate::base::clock;
-use crate::queue::Queue;
 
 /// Incidents that are kept for listings: about 200 bytes each.
 pub const INCIDENTS_KEPT_MAX: usize = 1_000;
@@ -157,11 +156,11 @@ pub struct Incident {
 }
 
 impl Incident {
-    pub(crate) fn new(queue: &Queue, kind: IncidentKind) -> Self {
+    pub(crate) fn new(vhost: &VhostName, queue: &QueueName, kind: IncidentKind) -> Self {
         Self {
             at_ms: clock::now().0,
-            vhost: queue.vhost.clone(),
-            queue: queue.name.clone(),
+            vhost: vhost.clone(),
+            queue: queue.clone(),
             kind,
         }
     }

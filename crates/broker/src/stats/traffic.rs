@@ -14,12 +14,10 @@ use broker_core::settings::QueueKind;
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
-use super::channel::Sent;
+use super::channel::{Sent, SentView};
 use super::deaths::{DeathCounts, DeathStrategy, Deaths};
 use super::exchange::ExchangeTable;
 use super::sizes::{SizeCounts, Sizes};
-use crate::client::channel_state::Holder;
-use crate::client::connection_state::SessionShared;
 
 /// A counter with one writer at a time: its owner's task, or whoever holds its owner's lock.
 #[derive(Debug, Default)]
@@ -173,6 +171,18 @@ pub(crate) struct ChannelFacts {
     pub(crate) uncommitted_acks: AtomicU64,
 }
 
+/// The final counts of a channel.
+pub(crate) struct ClosedChannel<'a> {
+    pub(crate) vhost: &'a VhostName,
+    /// Read under the lock under which the sums of a deleted vhost are moved.
+    pub(crate) is_vhost_deleted: &'a AtomicBool,
+    /// Whether the channel was opened within the process, and so is not counted as churn.
+    pub(crate) is_internal: bool,
+    pub(crate) counts: TrafficCounts,
+    pub(crate) sizes: SizeCounts,
+    pub(crate) sent: Vec<SentView>,
+}
+
 /// What came and went since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChurnCounts {
@@ -260,15 +270,14 @@ impl NodeTraffic {
     }
 
     /// A connection has ended: its octets stay in the sums.
-    pub(crate) fn connection_closed(&self, session: &SessionShared) {
+    pub(crate) fn connection_closed(&self, octets: Octets) {
         count(&self.connections_closed);
-        let (received, reads) = session.received();
-        let sent = session.options.outbox.sent();
+
         let add = |counter: &AtomicU64, count| counter.fetch_add(count, Ordering::Relaxed);
-        add(&self.octets.received, received);
-        add(&self.octets.reads, reads);
-        add(&self.octets.sent, sent.octets);
-        add(&self.octets.writes, sent.writes);
+        add(&self.octets.received, octets.received);
+        add(&self.octets.reads, octets.reads);
+        add(&self.octets.sent, octets.sent);
+        add(&self.octets.writes, octets.writes);
     }
 
     /// What went over connections that are closed.
@@ -301,21 +310,19 @@ impl NodeTraffic {
     }
 
     /// A channel has ended: what it did stays in the sums.
-    pub(crate) fn channel_closed(&self, holder: &Holder) {
-        if !holder.session.is_internal() {
+    pub(crate) fn channel_closed(&self, channel: ClosedChannel<'_>) {
+        if !channel.is_internal {
             count(&self.channels_closed);
         }
-        for sent in holder.sent() {
+        for sent in channel.sent {
             sent.exchange.keep(&sent);
         }
-        *self.sizes.lock() += holder.traffic.sizes.counts();
-        let (session, counts) = (&holder.session, holder.traffic_counts());
+        *self.sizes.lock() += channel.sizes;
         let mut of_deleted_vhosts = self.of_deleted_vhosts.lock();
-        if session.is_vhost_deleted.load(Ordering::Acquire) {
-            *of_deleted_vhosts += counts;
+        if channel.is_vhost_deleted.load(Ordering::Acquire) {
+            *of_deleted_vhosts += channel.counts;
         } else {
-            let vhost = session.options.vhost.clone();
-            *self.closed.entry(vhost).or_default() += counts;
+            *self.closed.entry(channel.vhost.clone()).or_default() += channel.counts;
         }
     }
 

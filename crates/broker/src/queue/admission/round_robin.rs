@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use broker_core::flow::{Admit, allowance};
+use broker_core::metadata::QueueId;
 use broker_core::queue::HolderId;
 use broker_core::{Millis, Timestamp};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -13,8 +14,8 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Gate, GateState};
 use crate::base::clock;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 use crate::queue::Queue;
+use crate::queue::context::QueueContext;
 use crate::queue::parked::Parked;
 use crate::queue::remote_wait_list::{Grant, REPORTED_MAX, RemoteLines, Report};
 
@@ -44,11 +45,11 @@ pub(super) struct Turns {
 
 /// What one look at a gate has released, and what other nodes must hear of it.
 #[derive(Default)]
-pub(super) struct Released {
-    pub(super) messages: Vec<Parked>,
+pub(crate) struct Released {
+    pub(crate) messages: Vec<Parked>,
     /// With the node of each channel.
-    pub(super) grants: Vec<(u64, Grant)>,
-    pub(super) reports: Vec<Report>,
+    pub(crate) grants: Vec<(u64, Grant)>,
+    pub(crate) reports: Vec<Report>,
 }
 
 /// The state of a queue as its leader tells it with each grant. Part of the link protocol.
@@ -85,7 +86,7 @@ impl GateState {
     /// Gives each channel's first message its turn, as long as there is capacity.
     pub(super) fn take_round_robin(
         &mut self,
-        node: &Node,
+        context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
         released: &mut Released,
@@ -104,7 +105,7 @@ impl GateState {
                 let Some(load) = self.lines.next().map(Parked::load) else {
                     return;
                 };
-                if !self.has_capacity_for(load.bytes) || !self.has_memory(node, queue, load) {
+                if !self.has_capacity_for(load.bytes) || !self.has_memory(context, queue, load) {
                     return;
                 }
                 released.messages.extend(self.lines.take_next());
@@ -142,7 +143,7 @@ impl GateState {
     /// lags behind the leader's, so it is not consulted.
     pub(super) fn take_granted(
         &mut self,
-        node: &Node,
+        context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
         released: &mut Released,
@@ -158,7 +159,7 @@ impl GateState {
                 self.turns.unreported.insert(channel);
                 continue;
             };
-            if batch_bytes >= BATCH_BYTES_MAX || !self.has_memory(node, queue, load) {
+            if batch_bytes >= BATCH_BYTES_MAX || !self.has_memory(context, queue, load) {
                 return;
             }
             released.messages.extend(self.lines.take_head_of(channel));
@@ -210,49 +211,45 @@ impl GateState {
         self.turns.unreported.extend(blocked);
     }
 
-    fn leader_state(&self, node: &Node) -> LeaderState {
+    fn leader_state(&self, context: &QueueContext) -> LeaderState {
         LeaderState {
             is_contended: self.lines.any_parked() || self.turns.remote.waiting_channels() > 0,
-            is_open: self.holds_nobody(node),
+            is_open: self.holds_nobody(context),
         }
     }
 }
 
 impl Gate {
-    pub(crate) fn leader_state(&self, node: &Node) -> LeaderState {
-        self.state().leader_state(node)
+    pub(crate) fn leader_state(&self, context: &QueueContext) -> LeaderState {
+        self.state().leader_state(context)
     }
-}
 
-impl Queue {
-    /// Another node reports its channels that this queue blocks.
-    pub(crate) fn on_blocked_channels(
-        self: &Arc<Self>,
-        node: &Node,
+    /// Takes another node's report of its blocked channels. Returns the reply, if one is due at once.
+    pub(crate) fn note_reports(
+        &self,
+        context: &QueueContext,
+        queue: QueueId,
         from: u64,
         reports: Vec<Report>,
-    ) {
+    ) -> Option<(Vec<Grant>, LeaderState)> {
         let now = clock::now();
         let has_idle_channel = reports.iter().any(|report| report.messages.is_empty());
-        let mut state = self.gate.state();
+        let mut state = self.state();
         let remote = &mut state.turns.remote;
         let unseen = reports
             .into_iter()
             .filter_map(|report| remote.report(from, report, now));
         let unseen: Vec<Grant> = unseen.collect();
-        let leader = state.leader_state(node);
-        self.gate.set_flags(&state);
+        let leader = state.leader_state(context);
+        self.set_flags(&state);
         drop(state);
-        node.flow.watch(self.id);
-        if !unseen.is_empty() || has_idle_channel && leader.is_open {
-            node.send_grants(self.id, from, unseen, leader);
-        }
-        self.let_in(node);
+        context.flow.watch(queue);
+        (!unseen.is_empty() || has_idle_channel && leader.is_open).then_some((unseen, leader))
     }
 
     /// The leader grants capacity to channels of this node.
-    pub(crate) fn on_grants(self: &Arc<Self>, node: &Node, grants: &[Grant], leader: LeaderState) {
-        let mut state = self.gate.state();
+    pub(crate) fn note_grants(&self, grants: &[Grant], leader: LeaderState) {
+        let mut state = self.state();
         for grant in grants {
             let granted = state
                 .turns
@@ -265,13 +262,15 @@ impl Queue {
             true => clock::now() + CONTENTION_LIFETIME,
             false => Timestamp::default(),
         };
-        drop(state);
-        self.let_in(node);
-        let mut state = self.gate.state();
-        if leader.is_open && !state.lacks_memory() && !node.flow.alarms.any() {
-            let let_go = |holder: &Arc<Holder>| holder.let_go(node, self.id);
+    }
+
+    /// Unblocks the channels without parked messages, if the leader says that the queue is open.
+    pub(crate) fn unblock_idle(&self, context: &QueueContext, queue: QueueId, leader: LeaderState) {
+        let mut state = self.state();
+        if leader.is_open && !state.lacks_memory() && !context.flow.alarms.any() {
+            let let_go = |holder: &Arc<Holder>| holder.let_go(&context.flow, queue);
             state.lines.let_go_idle(let_go);
-            self.gate.set_flags(&state);
+            self.set_flags(&state);
         }
     }
 }

@@ -10,7 +10,6 @@ use broker_core::metadata::{MetadataChange, QueueGone};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
-use crate::engine::Node;
 use crate::replication::Replication;
 
 /// When dead letters are tried again, counted from the last change of the ways. A node that starts takes its time.
@@ -24,38 +23,31 @@ pub(in crate::replication) struct Aftermath {
     missed_s: Mutex<BTreeMap<NodeId, u32>>,
 }
 
-impl Node {
+impl Replication {
     /// A link is new, or a leader has gone with batches of this node.
     pub(crate) fn ways_changed(&self) {
-        if let Some(replication) = &self.replication {
-            replication.aftermath.calm_s.store(0, Ordering::Relaxed);
-        }
+        self.aftermath.calm_s.store(0, Ordering::Relaxed);
     }
 
     /// Called by the ticker, once a second.
     pub(crate) fn tend_aftermath(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let calm_s = replication.aftermath.calm_s.fetch_add(1, Ordering::Relaxed) + 1;
+        let calm_s = self.aftermath.calm_s.fetch_add(1, Ordering::Relaxed) + 1;
         if RETRIES_AFTER_S.contains(&calm_s) {
             self.retry_dead_letters_of(|_| true);
         }
-        self.delete_orphans(replication);
+        self.delete_orphans();
         self.spread_sizes();
     }
 
     /// As long as they are bound, all that is routed to them is refused, whatever other queues take it.
     // rabbitmq: transient and exclusive queues of a node that goes down are deleted
-    fn delete_orphans(&self, replication: &Replication) {
-        let decides = replication
-            .metadata()
-            .is_some_and(|group| group.leads_surely());
+    fn delete_orphans(&self) {
+        let decides = self.metadata().is_some_and(|group| group.leads_surely());
         let gone = self
             .other_nodes()
             .into_iter()
             .filter(|node| decides && self.is_gone(*node));
-        let mut missed_s = replication.aftermath.missed_s.lock();
+        let mut missed_s = self.aftermath.missed_s.lock();
         *missed_s = gone
             .map(|node| (node, missed_s.get(&node).map_or(0, |before| before + 1)))
             .collect();
@@ -70,7 +62,7 @@ impl Node {
             let orphans = Vec::from_iter(orphans.map(|record| record.id));
             drop(metadata);
             for queue in orphans {
-                drop(self.metadata.propose(&MetadataChange::RemoveQueue {
+                drop(self.propose(&MetadataChange::RemoveQueue {
                     queue,
                     why: QueueGone::OwnerGone,
                 }));

@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
 use crate::format::ids::stream_of;
 use crate::queue::{After, Lane, Queue};
 use crate::replication::Replication;
@@ -77,6 +76,11 @@ impl RollCall {
         self.is_open.store(false, Ordering::Release);
         silent
     }
+
+    /// Whether deliveries wait for the answers of other nodes.
+    pub(in crate::replication) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
 }
 
 /// Roll calls of leaders that this node has not answered, by group, and whether it has begun to.
@@ -90,81 +94,56 @@ impl Replication {
         self.settled.begin(group);
         self.unanswered.0.lock().insert(group, (leader, false));
     }
-}
-
-impl Node {
-    /// Whether the queue's deliveries wait for an answer of other nodes.
-    pub(crate) fn calls_roll(&self, lane: Lane) -> bool {
-        let (Some(replication), Lane::Group(group)) = (&self.replication, lane) else {
-            return false;
-        };
-        let group = replication.group(group);
-        group.is_some_and(|group| group.machine().roll_call().is_open.load(Ordering::Acquire))
-    }
 
     /// How often this node has ceased to lead the group.
     pub(super) fn falls(&self, group: u32) -> u64 {
-        let group = self.replication.as_ref().and_then(|own| own.group(group));
-        group.map_or(0, |group| {
+        self.group(group).map_or(0, |group| {
             group.machine().roll_call().falls.load(Ordering::Acquire)
         })
     }
 
     /// This node leads the group from here on.
     pub(crate) fn call_roll(&self, group: u32, roll_call: &RollCall) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        replication.hearsay.look_at_all();
+        self.hearsay.look_at_all();
         let others = self.other_nodes().into_iter();
         let others: BTreeSet<NodeId> = others
-            .filter(|node| replication.links.is_up(*node))
-            .filter(|node| replication.links.has(*node, Skill::RollCalls))
+            .filter(|node| self.links.is_up(*node))
+            .filter(|node| self.links.has(*node, Skill::RollCalls))
             .collect();
-        let me = replication.me();
+        let me = self.me();
         roll_call.begin(others.iter().copied().chain([me]).collect());
         for node in others {
             self.say(node, &Wire::RollCall { group });
         }
         // Answered by the next look at the attachments: the caller has locks.
-        replication.owe_answer(group, me);
+        self.owe_answer(group, me);
     }
 
     /// The leader of a group wants to know what clients of this node have in hand.
     pub(in crate::replication) fn heard_roll_call(&self, leader: NodeId, group: u32) {
         // An answer for a group that does not exist would be owed for ever.
-        if let Some(replication) = &self.replication
-            && (1..=self.options.groups).contains(&group)
-        {
-            replication.owe_answer(group, leader);
+        if (1..=self.group_count).contains(&group) {
+            self.owe_answer(group, leader);
         }
-        if let Some(node) = self.me.upgrade() {
-            node.tend_attachments();
+        if let Some(this) = self.weak_self.upgrade() {
+            this.tend_attachments();
         }
     }
 
     /// The link to this node is new. What was said over the old one may be lost, and it has taken back what clients of
     /// this node had in hand: it hears all that a new leader would.
     pub(in crate::replication) fn answer_anew(&self, node: NodeId) {
-        let Some(replication) = self
-            .replication
-            .as_ref()
-            .filter(|own| own.links.has(node, Skill::RollCalls))
-        else {
+        if !self.links.has(node, Skill::RollCalls) {
             return;
-        };
-        for group in (1..=self.options.groups).filter(|group| self.leader_of(*group) == Some(node))
-        {
-            replication.owe_answer(group, node);
+        }
+        for group in (1..=self.group_count).filter(|group| self.leader_of(*group) == Some(node)) {
+            self.owe_answer(group, node);
         }
     }
 
     /// Answers roll calls as far as consumers are where they belong.
     pub(in crate::replication) fn answer_roll_calls(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let unanswered = replication.unanswered.0.lock().clone();
+        let unanswered = self.unanswered.0.lock().clone();
         for (group, (leader, begun)) in unanswered {
             // It may be a leader that this node has not heard of yet.
             if self.leader_of(group) != Some(leader) {
@@ -172,9 +151,9 @@ impl Node {
             }
             if !begun {
                 // Once more: a settle that was being sent when the answer became owed has counted as told since.
-                replication.settled.begin(group);
+                self.settled.begin(group);
                 // They are among the settled.
-                replication.unsent.forget(|settle| {
+                self.unsent.forget(|settle| {
                     !matches!(settle.how, Settlement::Requeue(_)) && self.is_of(settle.queue, group)
                 });
                 self.tell_settled_before(group, leader);
@@ -185,7 +164,7 @@ impl Node {
                 // No consumer takes anything from the leader before any more: here is what came since.
                 self.tell_settled_before(group, leader);
             }
-            let mut unanswered = replication.unanswered.0.lock();
+            let mut unanswered = self.unanswered.0.lock();
             match unanswered.get_mut(&group) {
                 Some(own) if own.0 == leader && there => drop(unanswered.remove(&group)),
                 Some(own) if own.0 == leader => {
@@ -195,7 +174,7 @@ impl Node {
                 _ => continue,
             }
             drop(unanswered);
-            match leader == replication.me() {
+            match leader == self.me() {
                 true => self.heard_present(leader, group),
                 false => drop(self.say(leader, &Wire::Present { group })),
             }
@@ -204,21 +183,17 @@ impl Node {
 
     /// Who leads a group, and knows it.
     pub(in crate::replication) fn leader_of(&self, group: u32) -> Option<NodeId> {
-        let replication = self.replication.as_ref()?;
-        let own = replication.group(group)?;
+        let own = self.group(group)?;
         match own.is_leading() {
-            true => Some(replication.me()),
-            false => own.leader().filter(|leader| *leader != replication.me()),
+            true => Some(self.me()),
+            false => own.leader().filter(|leader| *leader != self.me()),
         }
     }
 
     /// Tells a leader what clients of this node have settled and it has not heard.
     pub(in crate::replication) fn tell_settled_before(&self, group: u32, leader: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        for (queue, entries, how) in replication.settled.untold(group, leader) {
-            if leader == replication.me() {
+        for (queue, entries, how) in self.settled.untold(group, leader) {
+            if leader == self.me() {
                 self.settled_before(queue, &entries, how);
                 continue;
             }
@@ -245,9 +220,6 @@ impl Node {
     /// Tells of deliveries that no consumer brings along: those of `basic.get`, and of consumers that were
     /// cancelled.
     fn tell_in_hand(&self, group: u32, leader: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         let mut holders: Vec<Arc<Holder>> = Vec::new();
         for session in &self.sessions {
             holders.extend(session.channels.lock().iter().cloned());
@@ -262,9 +234,9 @@ impl Node {
             }
             loose.retain(|queue, _| {
                 let queue = self.queue(*queue);
-                queue.is_some_and(|queue| queue.lane == Lane::Group(group))
+                queue.is_some_and(|queue| queue.lane == Lane::Replicated(group))
             });
-            if leader == replication.me() {
+            if leader == self.me() {
                 drop(deliveries);
                 self.hold_loose(&holder, &loose);
                 continue;
@@ -293,17 +265,14 @@ impl Node {
 
     /// Whether all consumers at the group's queues are attached to this leader, and nothing waits to be said.
     fn is_attached(&self, group: u32, leader: NodeId) -> bool {
-        let Some(replication) = &self.replication else {
-            return true;
-        };
-        let mut own = replication.attachments.iter();
-        own.all(|own| own.queue.lane != Lane::Group(group) || own.is_at(leader))
-            && !replication.has_unsent(|queue| self.is_of(queue, group))
+        let mut own = self.attachments.iter();
+        own.all(|own| own.queue.lane != Lane::Replicated(group) || own.is_at(leader))
+            && !self.has_unsent(|queue| self.is_of(queue, group))
     }
 
     pub(super) fn is_of(&self, queue: QueueId, group: u32) -> bool {
         let queue = self.queue(queue);
-        queue.is_some_and(|queue| queue.lane == Lane::Group(group))
+        queue.is_some_and(|queue| queue.lane == Lane::Replicated(group))
     }
 
     /// A node has said all that there is to say.
@@ -313,17 +282,14 @@ impl Node {
 
     /// Waits no longer for nodes that are gone or late. Called by the ticker.
     pub(in crate::replication) fn tend_roll_calls(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let me = replication.me();
-        for group in 1..=self.options.groups {
-            self.strike_off(group, |node| node != me && !replication.links.is_up(node));
+        let me = self.me();
+        for group in 1..=self.group_count {
+            self.strike_off(group, |node| node != me && !self.links.is_up(node));
         }
     }
 
     fn strike_off(&self, group: u32, is_there: impl Fn(NodeId) -> bool) {
-        let own = self.replication.as_ref().and_then(|own| own.group(group));
+        let own = self.group(group);
         let Some(silent) = own.and_then(|own| own.machine().roll_call().strike(is_there)) else {
             return;
         };
@@ -338,7 +304,7 @@ impl Node {
             );
         }
         for queue in queues {
-            queue.awake(self);
+            self.awake(&queue);
         }
     }
 
@@ -349,7 +315,7 @@ impl Node {
         }
         let mut after = After::default();
         let cause = broker_core::queue::ReturnCause::ChannelClosed;
-        queue.detach(self, holder.id, cause, &mut after);
+        self.detach_from(queue, holder.id, cause, &mut after);
         self.carry_out(queue, after);
     }
 
@@ -361,8 +327,8 @@ impl Node {
         (holder, channel): (HolderId, u16),
         entries: &[EntryId],
     ) {
-        if let (Some(queue), Some(guest)) = (self.queue(queue), self.guest(from, holder.0, channel))
-        {
+        let (queue, guest) = (self.queue(queue), self.guest(from, holder.0, channel));
+        if let Some(queue) = queue {
             queue.hold_chosen(self, &guest, entries);
         }
     }

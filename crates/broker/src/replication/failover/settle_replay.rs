@@ -5,8 +5,10 @@
 //! a mark is in the log: one word for all settles of dozens of milliseconds.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use broker_core::channel::Verdict;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use cluster::{CallNumbers, NodeId, Skill};
@@ -15,10 +17,10 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::engine::Node;
-use crate::log::completion::Origin;
-use crate::log::{ENDS_LOOK, LOCAL_LANE};
+use crate::log::ENDS_LOOK;
+use crate::log::completion::{Origin, PeerReceipt};
 use crate::queue::{Lane, Queue};
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// Settles of one group that are remembered: some megabytes, and more than a leader commits in many
@@ -218,7 +220,7 @@ impl Settled {
     }
 }
 
-impl Node {
+impl Replication {
     /// Remembers what a client settles until the log has it; to be called before the queue is told.
     pub(crate) fn keep_settled(
         &self,
@@ -226,14 +228,14 @@ impl Node {
         entries: &[EntryId],
         how: Settlement,
     ) -> Option<Sending> {
-        let replication = self.replication.as_ref()?;
         match (queue.lane, how) {
             // What is given back is back with any leader.
-            (Lane::Inline | Lane::Away(_) | Lane::Group(LOCAL_LANE), _)
-            | (_, Settlement::Requeue(_)) => None,
-            (Lane::Group(group), _) => Some(Sending {
+            (Lane::Inline | Lane::Away(_) | Lane::Group(_), _) | (_, Settlement::Requeue(_)) => {
+                None
+            }
+            (Lane::Replicated(group), _) => Some(Sending {
                 group,
-                number: replication.settled.keep(group, queue.id, entries, how),
+                number: self.settled.keep(group, queue.id, entries, how),
                 leader: self.leader_of(group),
             }),
         }
@@ -241,13 +243,13 @@ impl Node {
 
     /// The queue has been told.
     pub(crate) fn settled_is_sent(&self, sending: Option<Sending>) {
-        if let (Some(replication), Some(sending)) = (&self.replication, sending) {
+        if let Some(sending) = sending {
             let Sending {
                 group,
                 number,
                 leader,
             } = sending;
-            replication.settled.told(group, number, leader);
+            self.settled.told(group, number, leader);
         }
     }
 
@@ -265,11 +267,8 @@ impl Node {
 
     /// Returns when the logs have all that a channel has settled, or take too long.
     pub(crate) async fn log_settled(&self, last: &LastSettles) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         let is_awaited = |(group, number): (&u32, &u64)| {
-            let own = replication.settled.groups.get(group);
+            let own = self.settled.groups.get(group);
             own.is_some_and(|own| own.awaits(*number))
         };
         let end = Instant::now() + AWAITED_FOR;
@@ -281,28 +280,25 @@ impl Node {
 
     /// Asks leaders how far their logs are, and tells them what they have not heard. Called by the ticker.
     pub(in crate::replication) fn tend_settled(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let Some(_alone) = replication.settled.saying.try_lock() else {
+        let Some(_alone) = self.settled.saying.try_lock() else {
             return;
         };
         let leader_of = |group| {
             let leader = self.leader_of(group)?;
-            let has_unsent = replication.has_unsent(|queue| self.is_of(queue, group));
+            let has_unsent = self.has_unsent(|queue| self.is_of(queue, group));
             (!has_unsent).then_some(leader)
         };
-        for (group, leader, due) in replication.settled.due(Instant::now(), leader_of) {
-            if leader != replication.me() && !replication.links.has(leader, Skill::RollCalls) {
+        for (group, leader, due) in self.settled.due(Instant::now(), leader_of) {
+            if leader != self.me() && !self.links.has(leader, Skill::RollCalls) {
                 // One of the release before never asks what was settled.
-                if replication.links.is_up(leader) {
-                    replication.settled.forget(group);
+                if self.links.is_up(leader) {
+                    self.settled.forget(group);
                 }
                 continue;
             }
             match due {
                 Due::Tell => self.tell_settled_before(group, leader),
-                Due::Mark(mark) if leader == replication.me() => self.mark_log(leader, group, mark),
+                Due::Mark(mark) if leader == self.me() => self.mark_log(leader, group, mark),
                 Due::Mark(mark) => drop(self.say(leader, &Wire::Mark { group, mark })),
             }
         }
@@ -310,35 +306,50 @@ impl Node {
 
     /// Tells a node when all that it has settled in the group up to now is in the log.
     pub(in crate::replication) fn mark_log(&self, from: NodeId, group: u32, mark: u64) {
-        let me = self
-            .replication
-            .as_ref()
-            .map(crate::replication::Replication::me);
-        if self.leader_of(group) != me {
+        if self.leader_of(group) != Some(self.me()) {
             // What was settled before the mark was not taken either; the next leader asks for it.
             return;
         }
-        let origin = Origin::Mark {
+        let receipt = MarkReceipt {
+            replication: self.weak_self.clone(),
             from,
             group,
             mark,
             falls: self.falls(group),
         };
+        let origin = Origin::Peer(Arc::new(receipt), 0);
         self.groups.mark(group, &self.pressure, origin);
     }
 
     /// The mark has landed. It says nothing if this node has not led all the time since: settles before it
     /// may have been lost.
     pub(crate) fn mark_landed(&self, from: NodeId, group: u32, mark: u64, falls: u64) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         if self.falls(group) != falls {
             return;
         }
-        match from == replication.me() {
-            true => replication.settled.logged(group, mark),
+        match from == self.me() {
+            true => self.settled.logged(group, mark),
             false => drop(self.say(from, &Wire::Marked { group, mark })),
+        }
+    }
+}
+
+/// A node's request to be told when its settlements are in the log.
+struct MarkReceipt {
+    replication: Weak<Replication>,
+    from: NodeId,
+    group: u32,
+    mark: u64,
+    /// How often this node had ceased to lead the group when the request came.
+    falls: u64,
+}
+
+impl PeerReceipt for MarkReceipt {
+    fn complete(&self, _position: u32, verdict: Verdict) {
+        if verdict == Verdict::Stored
+            && let Some(replication) = self.replication.upgrade()
+        {
+            replication.mark_landed(self.from, self.group, self.mark, self.falls);
         }
     }
 }

@@ -6,21 +6,18 @@
 use cluster::{NodeId, Skill};
 use parking_lot::Mutex;
 
-use crate::engine::Node;
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// What the other nodes were told last: whether this one is short of memory, and of disk space.
 #[derive(Default)]
 pub(in crate::replication) struct AlarmsTold(Mutex<(bool, bool)>);
 
-impl Node {
+impl Replication {
     /// Tells the others of this node's alarms when they change. Called by the ticker.
     pub(in crate::replication) fn tend_alarms(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         let now = self.flow.alarms.own();
-        let before = std::mem::replace(&mut *replication.alarms_told.0.lock(), now);
+        let before = std::mem::replace(&mut *self.alarms_told.0.lock(), now);
         if before != now {
             for node in self.other_nodes() {
                 self.tell_alarms(node);
@@ -29,10 +26,7 @@ impl Node {
     }
 
     pub(in crate::replication) fn tell_alarms(&self, to: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        if replication.links.has(to, Skill::ToldChanges) {
+        if self.links.has(to, Skill::ToldChanges) {
             let (memory, disk) = self.flow.alarms.own();
             self.say(to, &Wire::Alarms { memory, disk });
         }

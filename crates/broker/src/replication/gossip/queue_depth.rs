@@ -8,10 +8,10 @@ use cluster::{NodeId, Skill};
 use parking_lot::Mutex;
 
 use crate::base::clock;
-use crate::engine::Node;
 use crate::format::batch::{Blob, Command, Commands};
 use crate::queue::admission::Load;
 use crate::queue::{Lane, Queue};
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 #[derive(Default)]
@@ -34,11 +34,11 @@ fn size(queue: &Queue) -> (u64, u64) {
     (counts.messages(), counts.bytes())
 }
 
-impl Node {
+impl Replication {
     /// Whether the node knows from its own copy how full queues of this lane are.
     pub(crate) fn has_copy(&self, node: NodeId, lane: Lane) -> bool {
         match lane {
-            Lane::Group(group) if self.replicates(lane) => self
+            Lane::Replicated(group) => self
                 .groups
                 .status(group)
                 .is_some_and(|status| status.members.contains(&node)),
@@ -61,17 +61,14 @@ impl Node {
 
     /// The queue is new, or its settings are.
     pub(crate) fn note_limits(&self, queue: &Queue) {
-        if let Some(replication) = self.replication.as_ref().filter(|_| !queue.gate.is_free()) {
-            replication.told.limited.lock().insert(queue.id);
+        if !queue.gate.is_free() {
+            self.told.limited.lock().insert(queue.id);
         }
     }
 
     /// Finds who has not been told, since links, leaders or limits are new. Called once a second.
     pub(in crate::replication) fn spread_sizes(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let limited = std::mem::take(&mut *replication.told.limited.lock());
+        let limited = std::mem::take(&mut *self.told.limited.lock());
         for queue in limited.into_iter().filter_map(|id| self.queue(id)) {
             self.note_limits(&queue);
             self.spread_size(&queue);
@@ -80,14 +77,11 @@ impl Node {
 
     /// Another node publishes to the queue: it wants to know how full it is.
     pub(in crate::replication) fn tell_size(&self, to: NodeId, queue: &Queue) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        if queue.gate.is_free() || !replication.links.has(to, Skill::RollCalls) {
+        if queue.gate.is_free() || !self.links.has(to, Skill::RollCalls) {
             return;
         }
         // Under the lock, so that an older size does not pass a newer one.
-        let mut told = replication.told.sizes.lock();
+        let mut told = self.told.sizes.lock();
         let size = size(queue);
         if told.insert((queue.id, to), size) != Some(size) {
             self.say_size(to, queue.id, size);
@@ -108,14 +102,11 @@ impl Node {
 
     /// Tells the others what has changed. Called by the ticker.
     pub(in crate::replication) fn tend_sizes(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let told = Vec::from_iter(replication.told.sizes.lock().keys().copied());
+        let told = Vec::from_iter(self.told.sizes.lock().keys().copied());
         for (id, to) in told {
             match self.queue(id).filter(|queue| !self.is_away(queue)) {
                 Some(queue) => self.tell_size(to, &queue),
-                None => drop(replication.told.sizes.lock().remove(&(id, to))),
+                None => drop(self.told.sizes.lock().remove(&(id, to))),
             }
         }
     }
@@ -130,7 +121,7 @@ impl Node {
             queue
                 .gate
                 .told(self, &queue, clock::now(), size, Load::default());
-            queue.let_in(self);
+            self.release_parked(&queue);
         }
     }
 
@@ -160,7 +151,7 @@ impl Node {
                 let bytes = queue.logical_bytes(blob.lengths());
                 let load = Load::of(bytes, u64::from(blob_len));
                 queue.gate.told(self, &queue, clock::now(), None, load);
-                queue.let_in(self);
+                self.release_parked(&queue);
             }
         }
     }

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::engine::Node;
 use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::Place;
 use crate::stats::traffic::QueueTraffic;
@@ -239,14 +239,10 @@ fn extended(&(queue, figures): &(u64, Figures)) -> (u64, Figures, [u64; 4]) {
     (queue, figures, [messages, ready, unacked, bytes])
 }
 
-impl Node {
-    /// Something has happened to a queue. Answers whether anybody wants to know.
-    pub(crate) fn note_news(&self, queue: QueueId) -> bool {
-        let Some(replication) = &self.replication else {
-            return false;
-        };
-        replication.hearsay.changed.lock().push(queue);
-        true
+impl Replication {
+    /// Something has happened to a queue.
+    pub(crate) fn note_news(&self, queue: QueueId) {
+        self.hearsay.changed.lock().push(queue);
     }
 
     /// What the node that decides in a queue says of it; `None` when that is this one, or has said nothing.
@@ -254,23 +250,19 @@ impl Node {
         &self,
         queue: &Queue,
     ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
-        let replication = self.replication.as_ref()?;
         let Place::At(node) = self.place(queue) else {
             return None;
         };
-        let heard = replication.hearsay.heard.get(&queue.id)?;
+        let heard = self.hearsay.heard.get(&queue.id)?;
         let (from, figures) = &*heard;
         (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
     }
 
     /// Tells the others what has changed, when that is due. Called by the ticker.
     pub(in crate::replication) fn tend_figures(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         let now = Instant::now();
         let are_all = {
-            let mut told = replication.hearsay.told.lock();
+            let mut told = self.hearsay.told.lock();
             if told.at.is_some_and(|at| now < at + EVERY) {
                 return;
             }
@@ -279,7 +271,7 @@ impl Node {
             told.rest = told.rest.checked_sub(1).unwrap_or(LOOKS_AT_CHANGES);
             are_all
         };
-        let changed = std::mem::take(&mut *replication.hearsay.changed.lock());
+        let changed = std::mem::take(&mut *self.hearsay.changed.lock());
         let queues: Vec<Arc<Queue>> = match are_all {
             true => self.all_queues(),
             false => changed.iter().filter_map(|id| self.queue(*id)).collect(),
@@ -287,7 +279,10 @@ impl Node {
         let figures = queues.into_iter().filter_map(|queue| {
             let figures = queue.while_cold(|state| {
                 // One that is not taken in yet is looked at again.
-                state.has_news = state.is_cold() && self.note_news(queue.id);
+                state.has_news = state.is_cold();
+                if state.has_news {
+                    self.note_news(queue.id);
+                }
                 let counts = state.machine.counts();
                 (!state.is_cold()).then(|| Figures {
                     resident: ResidentCounts::of(state),
@@ -297,13 +292,13 @@ impl Node {
             let is_own = self.place(&queue) == Place::Here;
             Some((queue.id, figures.filter(|_| is_own)?))
         });
-        let news = replication.hearsay.news(figures, are_all);
+        let news = self.hearsay.news(figures, are_all);
         for some in news.chunks(AT_ONCE) {
             let message = Wire::ExtendedFigures(some.iter().map(extended).collect());
             for node in self.other_nodes() {
-                if replication.links.has(node, Skill::ExtendedStats) {
+                if self.links.has(node, Skill::ExtendedStats) {
                     self.say(node, &message);
-                } else if replication.links.has(node, Skill::RollCalls) {
+                } else if self.links.has(node, Skill::RollCalls) {
                     self.say(node, &Wire::Figures(some.to_vec()));
                 }
             }

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::client::connection_state::SessionShared;
-use crate::engine::Node;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -99,7 +98,7 @@ impl Elsewhere {
     }
 }
 
-impl Node {
+impl Replication {
     /// What this node should tell the others about its clients, if that has changed.
     pub(crate) fn tenants_news(&self) -> Option<OpenByTenant> {
         let counted = self.metadata.read().counted_tenants();
@@ -136,10 +135,10 @@ impl Node {
     }
 
     /// Tells the others what tenants with limits have open here, when that is due.
-    pub(in crate::replication) fn tell_tenants(&self, replication: &Replication) {
+    pub(in crate::replication) fn tell_tenants(&self) {
         let now = Instant::now();
         {
-            let mut told = replication.tenants_told.lock();
+            let mut told = self.tenants_told.lock();
             if told.is_some_and(|last| now < last + TENANTS_EVERY) {
                 return;
             }
@@ -151,7 +150,7 @@ impl Node {
         let message = Wire::Open(open);
         for node in self.other_nodes() {
             // One that is away is told when it is back.
-            if replication.links.has(node, Skill::Joining) {
+            if self.links.has(node, Skill::Joining) {
                 self.say(node, &message);
             }
         }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::grant::LEASE_OVER;
 use crate::base::wait::until;
-use crate::engine::Node;
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// For each other node, the last change of this one that need not wait for it. Bounded by the nodes.
@@ -23,15 +23,10 @@ pub(in crate::replication) struct Known {
     news: Notify,
 }
 
-impl Node {
+impl Replication {
     /// Waits until no other node serves without this change, which this node asked for.
     pub(crate) async fn is_known(&self, index: u64) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let all_know = until(&replication.known.news, || {
-            self.slow_nodes(index).is_empty()
-        });
+        let all_know = until(&self.known.news, || self.slow_nodes(index).is_empty());
         if timeout(LEASE_OVER, all_know).await.is_err() {
             for node in self.slow_nodes(index) {
                 tracing::info!(
@@ -44,16 +39,13 @@ impl Node {
     }
 
     fn slow_nodes(&self, index: u64) -> Vec<NodeId> {
-        let Some(replication) = &self.replication else {
-            return Vec::new();
-        };
-        let links = &replication.links;
+        let links = &self.links;
         // An older leader excuses nobody: who cannot answer would hold up every change.
-        let are_excused = !replication.metadata_leader_lacks(Skill::Excuses);
+        let are_excused = !self.metadata_leader_lacks(Skill::Excuses);
         let can_answer = |node| links.is_up(node) && links.has(node, Skill::ToldChanges);
         let mut others = self.other_nodes();
         others.retain(|node| are_excused || can_answer(*node));
-        let known = replication.known.nodes.lock();
+        let known = self.known.nodes.lock();
         others.retain(|node| known.get(node).is_none_or(|last| *last < index));
         others
     }
@@ -61,23 +53,20 @@ impl Node {
     /// Tells the nodes that asked for the changes of an entry that it is applied here, and as the leader whom they
     /// need not wait for.
     pub(crate) fn tell_applied(&self, askers: BTreeSet<u64>, entry: &CommittedEntry) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         let index = entry.index;
         let excused = match entry.leading {
             true => self.nodes_without_lease(),
             false => Vec::new(),
         };
         for asker in askers.into_iter().map(NodeId) {
-            if asker == replication.me() {
+            if asker == self.me() {
                 self.wait_no_more(excused.iter().copied(), index);
                 continue;
             }
-            if replication.links.has(asker, Skill::ToldChanges) {
+            if self.links.has(asker, Skill::ToldChanges) {
                 self.say(asker, &Wire::Applied { index });
             }
-            if !excused.is_empty() && replication.links.has(asker, Skill::Excuses) {
+            if !excused.is_empty() && self.links.has(asker, Skill::Excuses) {
                 let nodes = excused.iter().map(|node| node.0).collect();
                 self.say(asker, &Wire::Excused { index, nodes });
             }
@@ -90,15 +79,12 @@ impl Node {
         nodes: impl IntoIterator<Item = NodeId>,
         index: u64,
     ) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let mut known = replication.known.nodes.lock();
+        let mut known = self.known.nodes.lock();
         for node in nodes {
             let last = known.entry(node).or_default();
             *last = index.max(*last);
         }
         drop(known);
-        replication.known.news.notify_waiters();
+        self.known.news.notify_waiters();
     }
 }

@@ -10,7 +10,7 @@ use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::engine::Node;
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// How long an answer of the leader is good for.
@@ -53,21 +53,17 @@ impl Leases {
     }
 }
 
-impl Node {
+impl Replication {
     /// A node asks how far the metadata are; it may be this one.
     pub(in crate::replication) fn asked_how_far(&self, from: NodeId, asked_ms: u64) {
-        let Some(replication) = &self.replication else {
+        let Some(metadata) = self.metadata().filter(|group| group.leads_surely()) else {
             return;
         };
-        let Some(metadata) = replication.metadata().filter(|group| group.leads_surely()) else {
-            return;
-        };
-        replication
-            .leases
+        self.leases
             .give(metadata.status().term, from, Instant::now());
         // Read afterwards, so that it covers every change for which the node was excused.
         let last_index = metadata.status().last_index;
-        if from == replication.me() {
+        if from == self.me() {
             return self.heard_how_far(from, asked_ms, last_index);
         }
         self.say(
@@ -81,15 +77,12 @@ impl Node {
 
     /// For the leader: the other nodes that will not serve before they have all that is in the log by now.
     pub(super) fn nodes_without_lease(&self) -> Vec<NodeId> {
-        let Some(replication) = &self.replication else {
-            return Vec::new();
-        };
-        let Some(metadata) = replication.metadata() else {
+        let Some(metadata) = self.metadata() else {
             return Vec::new();
         };
         let (term, now) = (metadata.status().term, Instant::now());
         let mut others = self.other_nodes();
-        others.retain(|node| !replication.leases.may_hold_one(term, *node, now));
+        others.retain(|node| !self.leases.may_hold_one(term, *node, now));
         others
     }
 }

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use super::grant::LEASE;
 use crate::base::wait::until;
-use crate::engine::Node;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -122,53 +121,43 @@ impl Replication {
         let leader = self.metadata().and_then(|metadata| metadata.leader());
         leader.is_some_and(|leader| self.links.is_up(leader) && !self.links.has(leader, skill))
     }
-}
 
-impl Node {
     /// Whether it knows every change that was answered anywhere.
     pub(crate) fn is_up_to_date(&self) -> bool {
         !self.is_catching_up() && !self.is_cut_off()
     }
 
-    /// Whether what clients have asked by now must wait for [`Node::caught_up`]. Never so without other nodes.
+    /// Whether what clients have asked by now must wait for [`Replication::caught_up`].
     pub(crate) fn is_catching_up(&self) -> bool {
-        self.replication.as_ref().is_some_and(|replication| {
-            let knowledge = replication.up_to_date.knowledge.lock();
-            !knowledge.is_younger(LEASE, Instant::now()) && !knowledge.is_cut_off()
-        })
+        let knowledge = self.up_to_date.knowledge.lock();
+        !knowledge.is_younger(LEASE, Instant::now()) && !knowledge.is_cut_off()
     }
 
     /// Returns when the node is up to date or cut off, within [`CATCHING_UP_MAX`].
     pub(crate) async fn caught_up(&self) {
-        if let Some(replication) = &self.replication {
-            until(&replication.up_to_date.news, || !self.is_catching_up()).await;
-        }
+        until(&self.up_to_date.news, || !self.is_catching_up()).await;
     }
 
     /// Whether the node serves although it may have missed changes.
     pub(crate) fn is_cut_off(&self) -> bool {
-        let replication = self.replication.as_ref();
-        replication.is_some_and(|own| own.up_to_date.is_cut_off.load(Ordering::Acquire))
+        self.up_to_date.is_cut_off.load(Ordering::Acquire)
     }
 
     /// Asks how far the metadata are, when that is due. Called by the ticker.
     pub(in crate::replication) fn tend_knowledge(&self) {
-        let Some(replication) = &self.replication else {
+        let Some(status) = self.metadata().map(|metadata| metadata.status()) else {
             return;
         };
-        let Some(status) = replication.metadata().map(|metadata| metadata.status()) else {
-            return;
-        };
-        let (own, now) = (&replication.up_to_date, Instant::now());
+        let (own, now) = (&self.up_to_date, Instant::now());
         own.look(status.applied_index, status.term);
         let wants_to_ask = own.knowledge.lock().wants_to_ask(now);
         let Some(leader) = status.leader.filter(|_| wants_to_ask) else {
             return;
         };
         let asked_ms = (now - own.began).as_millis() as u64;
-        if leader == replication.me() {
+        if leader == self.me() {
             self.asked_how_far(leader, asked_ms);
-        } else if replication.metadata_leader_lacks(Skill::Relays) {
+        } else if self.metadata_leader_lacks(Skill::Relays) {
             // An older leader does not tell; it never did.
             self.heard_how_far(leader, asked_ms, 0);
         } else {
@@ -183,13 +172,10 @@ impl Node {
         asked_ms: u64,
         last_index: u64,
     ) {
-        let Some(replication) = &self.replication else {
+        let Some(status) = self.metadata().map(|metadata| metadata.status()) else {
             return;
         };
-        let Some(status) = replication.metadata().map(|metadata| metadata.status()) else {
-            return;
-        };
-        let own = &replication.up_to_date;
+        let own = &self.up_to_date;
         let asked_at = own.began + Duration::from_millis(asked_ms);
         if asked_at > Instant::now() || status.leader != Some(from) {
             // The question was one of this node's last life, or the answer is of a log that may never come.

@@ -14,7 +14,6 @@ use broker_core::settings::QueueKind;
 use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::engine::Node;
 use crate::replication::Replication;
 
 const ARGUMENT: &str = "x-quorum-initial-group-size";
@@ -65,8 +64,8 @@ impl Replication {
     }
 
     /// Costs a pass over the queues, when the metadata have changed.
-    pub(in crate::replication) fn demands(&self, node: &Node) -> Demands {
-        let metadata = node.metadata.read();
+    pub(in crate::replication) fn demands(&self) -> Demands {
+        let metadata = self.metadata.read();
         let mut known = self.demands.lock();
         if known.0 != metadata.version() {
             let mut most = BTreeMap::new();
@@ -101,40 +100,36 @@ impl Replication {
     }
 
     /// Over how many groups usual queues are spread, and the very group for this one if it is unusual.
-    pub(crate) fn groups_for(&self, node: &Node, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
+    pub(crate) fn groups_for(&self, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
         let asked = wanted.arguments.get(ARGUMENT).and_then(Value::as_i64);
         let size = self.size_for(asked.and_then(|size| u32::try_from(size).ok()));
-        let spare = spare(node.options.groups);
+        let spare = spare(self.group_count);
         // A program of the release before would put it into another group.
         let is_unusual = size != self.size_for(None)
-            && node
+            && self
                 .other_nodes()
                 .into_iter()
-                .all(|other| node.runs_errands(other));
+                .all(|other| self.runs_errands(other));
         let led = spare.clone().filter(|group| {
-            node.leader_of(group + 1)
-                .is_some_and(|leader| !node.is_gone(leader))
+            self.leader_of(group + 1)
+                .is_some_and(|leader| !self.is_gone(leader))
         });
-        let group = is_unusual.then(|| choose(size, led, &self.demands(node)));
+        let group = is_unusual.then(|| choose(size, led, &self.demands()));
         (spare.start, group.flatten())
     }
-}
 
-impl Node {
     /// Returns when the group of a queue that was declared with an unusual size has its members, or cannot have them now.
     pub(crate) async fn shaped(&self, outcome: &Outcome) {
-        let (Some(replication), Some(record)) = (&self.replication, outcome.declared_queue())
-        else {
+        let Some(record) = outcome.declared_queue() else {
             return;
         };
         if !outcome.created()
-            || replication.size_for(record.settings.initial_group_size)
-                == replication.size_for(None)
+            || self.size_for(record.settings.initial_group_size) == self.size_for(None)
         {
             return;
         }
         let end = Instant::now() + SHAPING_TIME_MAX;
-        while replication.next_change_of(self, record.group + 1).is_some() && Instant::now() < end {
+        while self.next_change_of(record.group + 1).is_some() && Instant::now() < end {
             sleep(SHAPING_LOOK).await;
         }
     }

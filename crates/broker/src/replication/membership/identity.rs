@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::json_file;
 use crate::base::data_dir::IDENTITY;
 use crate::base::error::OpenError;
-use crate::engine::Node;
 use crate::replication::Replication;
 
 #[derive(Serialize, Deserialize)]
@@ -54,30 +53,25 @@ pub(crate) fn replace_cluster_id(data_dir: &Path, node: u64, id: UniqueId) -> st
     json_file::write(&data_dir.join(IDENTITY), &IdentityFile { node, identity })
 }
 
-impl Node {
+impl Replication {
     /// Whether every node has [`Skill::Routing`]. A node that is down is assumed to have it once the
     /// cluster has an id, because release 0.1.0 cannot join such a cluster.
     pub(crate) fn is_upgraded(&self) -> bool {
-        let Some(replication) = &self.replication else {
-            return true;
-        };
-        let links = &replication.links;
-        let has_id = replication.identity().cluster_id().is_some();
+        let links = &self.links;
+        let has_id = self.identity().cluster_id().is_some();
         self.other_nodes()
             .into_iter()
             .all(|other| links.has(other, Skill::Routing) || (has_id && !links.is_up(other)))
     }
-}
 
-impl Replication {
     pub(in crate::replication) fn identity(&self) -> &Arc<NodeIdentity> {
         let identity = self.identity.get();
         identity.expect("`prepare` loads it before anything else runs")
     }
 
     /// Stores the cluster id of the metadata in the data directory, unless it has one.
-    pub(super) fn adopt_cluster_id(&self, node: &Node) {
-        let agreed = node
+    pub(super) fn adopt_cluster_id(&self) {
+        let agreed = self
             .metadata
             .read()
             .roster()
@@ -93,15 +87,15 @@ impl Replication {
 
     /// Proposes a cluster id if there is none and this node has linked with all others, none of
     /// which runs release 0.1.0.
-    pub(crate) async fn agree_on_cluster_id(&self, node: &Node) {
-        let mut others = node.other_nodes().into_iter();
+    pub(crate) async fn agree_on_cluster_id(&self) {
+        let mut others = self.other_nodes().into_iter();
         if self.identity().cluster_id().is_some()
             || !others.all(|other| self.links.has(other, Skill::Identities))
         {
             return;
         }
         let id = self.identity().directory_id().to_string().into();
-        if let Err(refusal) = node.apply(&MetadataChange::AssignClusterId { id }).await {
+        if let Err(refusal) = self.apply(&MetadataChange::AssignClusterId { id }).await {
             tracing::warn!(%refusal, "failed to agree on a cluster id; retrying");
         }
     }

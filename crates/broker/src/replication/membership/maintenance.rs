@@ -2,7 +2,6 @@
 
 use cluster::{NodeId, Skill};
 
-use crate::engine::Node;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -14,13 +13,10 @@ impl Replication {
             false => drained.remove(&from),
         };
     }
-}
 
-impl Node {
     /// Tells another node whether this one wants to lead anything.
     pub(crate) fn tell_maintenance(&self, to: NodeId) {
-        let links = self.replication.as_ref().map(|own| &own.links);
-        if links.is_some_and(|links| links.has(to, Skill::Leaves)) {
+        if self.links.has(to, Skill::Leaves) {
             let is_drained = self.maintenance.is_drained();
             self.say(to, &Wire::Maintenance { is_drained });
         }

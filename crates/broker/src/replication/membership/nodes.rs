@@ -15,7 +15,6 @@ use cluster::{Acquaintance, GroupStatus, MemberChange, NodeId, ReplicaGroup, Ski
 use parking_lot::{Mutex, RwLock};
 
 use super::group_size::spare;
-use crate::engine::Node;
 use crate::replication::{ClusterMember, Replication};
 
 /// How often a node looks whether something is to be done.
@@ -121,37 +120,31 @@ fn next_change(
 }
 
 /// Does what is due about nodes for as long as this one lives, from before it serves.
-pub(in crate::replication) async fn tend(node: Weak<Node>) {
-    while let Some(node) = node.upgrade() {
-        if let Some(replication) = &node.replication {
-            replication.tend_nodes(&node);
-            // The proposal comes from one node at a time; a node that starts makes its own.
-            if !node.is_starting()
-                && replication
-                    .metadata()
-                    .is_some_and(|group| group.is_leading())
-            {
-                replication.agree_on_cluster_id(&node).await;
-            }
+pub(in crate::replication) async fn tend(replication: Weak<Replication>) {
+    while let Some(this) = replication.upgrade() {
+        this.tend_nodes();
+        // The proposal comes from one node at a time; a node that starts makes its own.
+        if !this.is_starting() && this.metadata().is_some_and(|group| group.is_leading()) {
+            this.agree_on_cluster_id().await;
         }
-        drop(node);
+        drop(this);
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
 /// Says in the metadata that all other nodes are forgotten: what they know is of another history.
-pub(in crate::replication) async fn forget_others(node: Weak<Node>) {
+pub(in crate::replication) async fn forget_others(weak: Weak<Replication>) {
     // Who has joined lately is known once the log is applied again.
-    while node.upgrade().is_some_and(|node| node.is_starting()) {
+    while weak.upgrade().is_some_and(|this| this.is_starting()) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    let others = node.upgrade().map(|node| node.other_nodes());
+    let others = weak.upgrade().map(|this| this.other_nodes());
     for other in others.unwrap_or_default() {
         let change = MetadataChange::ForgetNode {
             node: CoreNodeId(other.0),
         };
-        while let Some(node) = node.upgrade() {
-            match node.apply(&change).await {
+        while let Some(this) = weak.upgrade() {
+            match this.apply(&change).await {
                 Ok(_) => break,
                 Err(refusal) => {
                     tracing::warn!(node = other.0, %refusal, "failed to remove a node from the cluster; retrying")
@@ -163,18 +156,16 @@ pub(in crate::replication) async fn forget_others(node: Weak<Node>) {
             "node removed from the cluster; empty its data directory before restarting it"
         );
     }
-    if let Some(node) = node.upgrade()
-        && let Some(replication) = &node.replication
-    {
-        replication.nodes.deaf.store(false, Ordering::Release);
+    if let Some(this) = weak.upgrade() {
+        this.nodes.deaf.store(false, Ordering::Release);
     }
 }
 
 impl Replication {
     /// Takes over what the metadata says about nodes.
-    pub(crate) fn refresh_nodes(&self, node: &Node) {
-        self.adopt_cluster_id(node);
-        let metadata = node.metadata.read();
+    pub(crate) fn refresh_nodes(&self) {
+        self.adopt_cluster_id();
+        let metadata = self.metadata.read();
         let roster = metadata.roster();
         let configured = self.options.members.iter();
         let nodes =
@@ -212,7 +203,7 @@ impl Replication {
                 transport.leave(node);
             }
             self.address_book
-                .update(self.nodes.all(), node.is_starting());
+                .update(self.nodes.all(), self.is_starting());
         }
     }
 
@@ -282,34 +273,34 @@ impl Replication {
     }
 
     /// Asks to be let in, or changes the members of groups that this node leads, if that is due.
-    fn tend_nodes(&self, node: &Node) {
+    fn tend_nodes(&self) {
         self.look_for_moved();
 
         let Some(metadata) = self.metadata() else {
             return;
         };
         let status = metadata.status();
-        if node.is_starting() {
+        if self.is_starting() {
             self.recall_addresses(&status.members);
         }
         self.address_book
-            .update(self.nodes.all(), node.is_starting());
-        self.adopt_cluster_id(node);
+            .update(self.nodes.all(), self.is_starting());
+        self.adopt_cluster_id();
         let waiting = !status.members.contains(&self.me());
         if self.nodes.waiting.swap(waiting, Ordering::AcqRel) && !waiting {
             // What was learnt meanwhile is for the metadata to say now.
-            self.refresh_nodes(node);
+            self.refresh_nodes();
         }
         let known = self.nodes.address(self.me());
         if waiting || known.as_deref() != self.configured_address(self.me()) {
             self.introduce();
         }
-        if node.is_starting() {
+        if self.is_starting() {
             return;
         }
         let nodes = self.nodes.numbers();
         if status.leader == Some(self.me()) {
-            self.write_down_founders(node);
+            self.write_down_founders();
             // Every node is a member of this one.
             if let Some(change) = next_change(
                 &status,
@@ -325,8 +316,8 @@ impl Replication {
             .zip(self.groups())
             .filter(|(_, group)| group.is_leading())
         {
-            if node.is_up_to_date()
-                && let Some(change) = self.next_change_of(node, number)
+            if self.is_up_to_date()
+                && let Some(change) = self.next_change_of(number)
             {
                 self.change(&format!("group {number}"), &**group, change);
             }
@@ -334,20 +325,20 @@ impl Replication {
     }
 
     /// What is due about the members of a replica group.
-    pub(super) fn next_change_of(&self, node: &Node, number: u32) -> Option<MemberChange> {
+    pub(super) fn next_change_of(&self, number: u32) -> Option<MemberChange> {
         let status = self.group(number)?.status();
-        let demand = self.demands(node).get(&(number - 1)).copied();
+        let demand = self.demands().get(&(number - 1)).copied();
         let size = demand.map_or(self.size_for(None), |demand| demand.size);
-        let roster = node.metadata.read().roster().clone();
+        let roster = self.metadata.read().roster().clone();
         let may_join =
-            |other: NodeId| !node.is_gone(other) && roster.may_take_in(number, CoreNodeId(other.0));
+            |other: NodeId| !self.is_gone(other) && roster.may_take_in(number, CoreNodeId(other.0));
         let load = |other| {
             self.groups()
                 .filter(|group| group.status().members.contains(&other))
                 .count()
         };
         next_change(&status, &self.nodes.numbers(), size, may_join, load).or_else(|| {
-            let is_spare = spare(node.options.groups).contains(&(number - 1));
+            let is_spare = spare(self.group_count).contains(&(number - 1));
             let has_surplus = size < self.size_for(None) && status.members.len() > size;
             let home = demand
                 .filter(|_| is_spare && has_surplus && roster.may_let_go(number))?
@@ -371,18 +362,18 @@ impl Replication {
     /// Whether every node runs a program that understands what is written down about this one. A program of
     /// before would leave it out, and know other nodes than the rest for ever. What was written down once,
     /// all understood.
-    pub(crate) fn all_know_joining(&self, node: &Node, subject: NodeId) -> bool {
+    pub(crate) fn all_know_joining(&self, subject: NodeId) -> bool {
         let others = self.nodes.numbers().into_iter();
         let mut others = others.filter(|other| *other != self.me() && *other != subject);
-        !node.metadata.read().roster().is_empty()
+        !self.metadata.read().roster().is_empty()
             || others.all(|other| self.links.has(other, Skill::Joining))
     }
 
     /// Those that the configuration names are for the metadata to know as well: nodes that join later
     /// need not be told of all of them.
-    fn write_down_founders(&self, node: &Node) {
+    fn write_down_founders(&self) {
         let founders: Vec<(NodeId, String)> = {
-            let metadata = node.metadata.read();
+            let metadata = self.metadata.read();
             let roster = metadata.roster();
             let known = self.nodes.known.read();
             let unwritten = known.iter().filter(|(node, _)| {
@@ -392,7 +383,7 @@ impl Replication {
             unwritten.map(|(node, at)| (*node, at.clone())).collect()
         };
         for (founder, address) in founders {
-            node.let_in(founder, &address);
+            self.let_in(founder, &address);
         }
     }
 
@@ -411,19 +402,14 @@ impl Replication {
             tracing::warn!(group = what, %error, "failed to change the members of a replica group");
         }
     }
-}
 
-impl Node {
     /// Another node says where it is, which asks to be let in.
     pub(in crate::replication) fn heard_join(&self, from: NodeId, address: &str) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let nodes = &replication.nodes;
+        let nodes = &self.nodes;
         // One that was forgotten a moment ago may still have its vote.
         let is_missed = || {
             nodes.address(from).is_none()
-                && replication.votes(from)
+                && self.votes(from)
                 && nodes.knows(from) != Acquaintance::Forgotten
         };
         if nodes.waiting.load(Ordering::Acquire) || is_missed() {
@@ -437,11 +423,8 @@ impl Node {
 
     /// Has it written down that a node takes part; once at a time.
     fn let_in(&self, from: NodeId, address: &str) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let understood = replication.all_know_joining(self, from);
-        if !understood || !replication.nodes.joining.lock().insert(from) {
+        let understood = self.all_know_joining(from);
+        if !understood || !self.nodes.joining.lock().insert(from) {
             return;
         }
         let change = MetadataChange::JoinNode {
@@ -449,18 +432,16 @@ impl Node {
             address: address.into(),
             recall: false,
         };
-        let me = self.me.clone();
+        let weak = self.weak_self.clone();
         tokio::spawn(async move {
-            let Some(node) = me.upgrade() else { return };
-            match node.apply(&change).await {
+            let Some(this) = weak.upgrade() else { return };
+            match this.apply(&change).await {
                 Ok(_) => tracing::info!(node = from.0, "a node joined the cluster"),
                 Err(refusal) => {
                     tracing::warn!(node = from.0, %refusal, "failed to add a node to the cluster")
                 }
             }
-            if let Some(replication) = &node.replication {
-                replication.nodes.joining.lock().remove(&from);
-            }
+            this.nodes.joining.lock().remove(&from);
         });
     }
 }

@@ -2,8 +2,8 @@
 
 use cluster::NodeId;
 
-use crate::engine::Node;
-use crate::queue::{Lane, Queue};
+use crate::queue::Queue;
+use crate::replication::Replication;
 use crate::replication::protocol::{Answer, Call, Wire};
 
 /// What a member says about its copy of a queue.
@@ -25,9 +25,9 @@ pub struct CopyView {
     pub votes: bool,
 }
 
-impl Node {
+impl Replication {
     pub(in crate::replication) fn copy_of(&self, queue: &Queue) -> Option<CopyView> {
-        let Lane::Group(group) = queue.lane else {
+        let Some(group) = queue.lane.group() else {
             return None;
         };
         let status = self.groups.status(group)?;
@@ -53,8 +53,7 @@ impl Node {
     }
 
     pub(crate) async fn copy_at(&self, node: NodeId, queue: &Queue) -> Option<CopyView> {
-        let me = self.replication.as_ref()?.me();
-        if node == me {
+        if node == self.me() {
             return self.copy_of(queue);
         }
         match self.ask(node, queue.id, Call::Copy).await {

@@ -1,21 +1,22 @@
 //! Carries reports of blocked channels to a queue's leader, and its grants of capacity back.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
 use cluster::{NodeId, Skill};
 
-use crate::engine::Node;
 use crate::queue::Queue;
 use crate::queue::admission::LeaderState;
 use crate::queue::remote_wait_list::{Grant, Report};
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::Place;
 
-impl Node {
+impl Replication {
     /// The other node that shares out the queue's capacity, if there is one and it can be asked.
     pub(crate) fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {
-        let links = &self.replication.as_ref()?.links;
+        let links = &self.links;
         let Place::At(leader) = self.place(queue) else {
             return None;
         };
@@ -51,5 +52,30 @@ impl Node {
         for (node, grants) in by_node {
             self.send_grants(queue.id, node, grants, queue.gate.leader_state(self));
         }
+    }
+
+    /// Another node reports its channels that a queue of this node blocks.
+    pub(in crate::replication) fn on_blocked_channels(
+        &self,
+        queue: &Arc<Queue>,
+        from: u64,
+        reports: Vec<Report>,
+    ) {
+        if let Some((grants, leader)) = queue.gate.note_reports(self, queue.id, from, reports) {
+            self.send_grants(queue.id, from, grants, leader);
+        }
+        self.release_parked(queue);
+    }
+
+    /// The leader of a queue grants capacity to channels of this node.
+    pub(in crate::replication) fn on_grants(
+        &self,
+        queue: &Arc<Queue>,
+        grants: &[Grant],
+        leader: LeaderState,
+    ) {
+        queue.gate.note_grants(grants, leader);
+        self.release_parked(queue);
+        queue.gate.unblock_idle(self, queue.id, leader);
     }
 }

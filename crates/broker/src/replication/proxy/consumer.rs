@@ -14,13 +14,12 @@ use broker_core::queue::{Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnC
 use cluster::NodeId;
 use tokio::time::Instant;
 
-use crate::admin::consumer::ConsumerInfo;
 use crate::client::channel_state::Holder;
 use crate::client::connection_state::SessionShared;
 use crate::client::outbox::{OUTBOX_MARK, Outgoing};
 use crate::client::trace::TraceCopy;
-use crate::engine::{Node, firehose};
-use crate::queue::{After, Lane, Queue};
+use crate::engine::firehose;
+use crate::queue::{After, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{Attach, Call, Wire, WireCause, WireMessage};
 use crate::replication::rpc::{CallError, Place};
@@ -50,10 +49,22 @@ pub(crate) struct Attachment {
     adrift_since: Option<Instant>,
 }
 
+/// A consumer of this node, for listings.
+pub(crate) struct AttachedConsumer {
+    pub(crate) queue: QueueId,
+    pub(crate) consumer: Consumer,
+    pub(crate) holder: Arc<Holder>,
+    pub(crate) arguments: Table,
+}
+
 impl Attachment {
-    fn info(&self) -> ConsumerInfo {
-        let arguments = self.arguments.as_deref().cloned().unwrap_or_default();
-        ConsumerInfo::new(&self.consumer, &self.holder, arguments)
+    fn info(&self) -> AttachedConsumer {
+        AttachedConsumer {
+            queue: self.queue.id,
+            consumer: self.consumer.clone(),
+            holder: self.holder.clone(),
+            arguments: self.arguments.as_deref().cloned().unwrap_or_default(),
+        }
     }
 
     /// The attachment has come to an end: this node has it, unless it has let go meanwhile.
@@ -91,7 +102,7 @@ impl Attachment {
     }
 }
 
-impl Node {
+impl Replication {
     /// Adds a consumer to a queue, wherever it is led.
     pub(crate) async fn attach(
         &self,
@@ -100,11 +111,6 @@ impl Node {
         consumer: Consumer,
         after: &mut After,
     ) -> Result<(), CallError> {
-        let Some(replication) = &self.replication else {
-            return queue
-                .add_consumer(self, holder, consumer, after)
-                .map_err(CallError::Fault);
-        };
         let id = consumer.id;
         let attachment = Attachment {
             holder: holder.clone(),
@@ -119,7 +125,7 @@ impl Node {
             adrift_since: None,
         };
         // Known before the first delivery can arrive.
-        replication.attachments.insert(id, attachment);
+        self.attachments.insert(id, attachment);
         let attached = match self.is_away(queue) {
             true => self.attach_away(queue, holder, &consumer, Vec::new()).await,
             false => Ok(None),
@@ -127,20 +133,20 @@ impl Node {
         let attached = match attached {
             Ok(None) => queue
                 .add_consumer(self, holder, consumer, after)
-                .map(|()| replication.me())
+                .map(|()| self.me())
                 .map_err(CallError::Fault),
             Ok(Some(at)) => Ok(at),
             Err(error) => Err(error),
         };
         match attached {
             Ok(at) => {
-                if let Some(mut attachment) = replication.attachments.get_mut(&id) {
+                if let Some(mut attachment) = self.attachments.get_mut(&id) {
                     attachment.arrive(Some(at));
                 }
                 Ok(())
             }
             Err(error) => {
-                replication.attachments.remove(id);
+                self.attachments.remove(id);
                 Err(error)
             }
         }
@@ -148,21 +154,16 @@ impl Node {
 
     /// Keeps a consumer's arguments for listings.
     pub(crate) fn note_arguments(&self, queue: &Queue, consumer: ConsumerId, arguments: Table) {
-        let attachments = self.replication.as_ref().map(|own| &own.attachments);
-        match attachments.and_then(|all| all.get_mut(&consumer)) {
+        match self.attachments.get_mut(&consumer) {
             Some(mut attachment) => attachment.arguments = Some(Box::new(arguments)),
             None => queue.note_arguments(consumer, arguments),
         }
     }
 
-    /// The consumers of this node by number, with their queues. None where there is no cluster.
-    pub(crate) fn attached(&self) -> BTreeMap<u64, (QueueId, ConsumerInfo)> {
-        let attachments = self
-            .replication
-            .iter()
-            .flat_map(|own| own.attachments.iter());
-        let seen = attachments.map(|own| (own.key().0, (own.queue.id, own.info())));
-        seen.collect()
+    /// The consumers of this node by number.
+    pub(crate) fn attached(&self) -> BTreeMap<u64, AttachedConsumer> {
+        let attachments = self.attachments.iter();
+        attachments.map(|own| (own.key().0, own.info())).collect()
     }
 
     /// Answers who has the consumer; `None` when this node leads the queue.
@@ -186,18 +187,13 @@ impl Node {
 
     /// Whether the consumer is one of this node's, wherever its queue is led.
     pub(crate) fn has_attachment(&self, consumer: ConsumerId) -> bool {
-        self.replication
-            .as_ref()
-            .is_some_and(|replication| replication.attachments.get(&consumer).is_some())
+        self.attachments.get(&consumer).is_some()
     }
 
     pub(crate) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let attachment = replication.attachments.remove(consumer);
+        let attachment = self.attachments.remove(consumer);
         let at = attachment.and_then(|attachment| attachment.at);
-        if let Some(at) = at.filter(|at| *at != replication.me()) {
+        if let Some(at) = at.filter(|at| *at != self.me()) {
             self.say_cancel(at, queue, consumer);
         }
     }
@@ -228,10 +224,7 @@ impl Node {
 
     /// Silences the consumers of a connection at queues of other nodes; answers those that were not silent yet.
     pub(crate) fn silence_away(&self, connection: ConnectionId) -> Vec<(Arc<Queue>, ConsumerId)> {
-        let Some(replication) = &self.replication else {
-            return Vec::new();
-        };
-        let attachments = &replication.attachments;
+        let attachments = &self.attachments;
         let consumers = attachments.of_connection(connection).into_iter();
         let mut silenced: Vec<(Arc<Queue>, ConsumerId)> = consumers
             .filter_map(|consumer| attachments.get(&consumer))
@@ -285,10 +278,8 @@ impl Node {
         consumer: ConsumerId,
         change: impl FnOnce(&mut Attachment, Option<NodeId>),
     ) {
-        if let Some(replication) = &self.replication
-            && let Some(mut attachment) = replication.attachments.get_mut(&consumer)
-        {
-            let away = attachment.at.filter(|at| *at != replication.me());
+        if let Some(mut attachment) = self.attachments.get_mut(&consumer) {
+            let away = attachment.at.filter(|at| *at != self.me());
             change(&mut attachment, away);
         }
     }
@@ -321,19 +312,15 @@ impl Node {
 
     /// A channel ends. What it has settled must not go back with the rest.
     pub(crate) fn forget_channel(&self, queue: &Queue, holder: HolderId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        for consumer in replication.attachments.at_queue(queue.id, holder..=holder) {
-            replication.attachments.remove(consumer);
+        for consumer in self.attachments.at_queue(queue.id, holder..=holder) {
+            self.attachments.remove(consumer);
         }
-        if replication.unsent.of(queue.id, holder).is_empty() {
+        if self.unsent.of(queue.id, holder).is_empty() {
             return;
         }
-        replication
-            .unsent
+        self.unsent
             .forget(|settle| settle.queue == queue.id && settle.holder == holder);
-        if let Lane::Group(group) = queue.lane
+        if let Some(group) = queue.lane.group()
             && let Some(leader) = self.leader_of(group)
         {
             self.tell_settled_before(group, leader);
@@ -348,24 +335,19 @@ impl Node {
         redelivered: bool,
         message: &WireMessage,
     ) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let Some((holder, queue, tag, no_ack)) =
-            replication.attachments.get(&consumer).map(|own| {
-                (
-                    own.holder.clone(),
-                    own.queue.clone(),
-                    own.consumer.tag.clone(),
-                    own.consumer.no_ack,
-                )
-            })
-        else {
+        let Some((holder, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
+            (
+                own.holder.clone(),
+                own.queue.clone(),
+                own.consumer.tag.clone(),
+                own.consumer.no_ack,
+            )
+        }) else {
             return;
         };
         let mut deliveries = holder.deliveries.lock();
         // Looked at under the lock under which a consumer that moves is asked what it has in hand.
-        let own = replication.attachments.get(&consumer);
+        let own = self.attachments.get(&consumer);
         let is_paused = own
             .as_ref()
             .is_some_and(|own| own.paused.contains(Pause::WINDOW));
@@ -373,7 +355,7 @@ impl Node {
         if !counts || !deliveries.open {
             return;
         }
-        deliveries.touch(self, queue.id);
+        deliveries.touch(queue.id, |id| self.has_queue(id));
         let mut traffic = QueueTraffic::default();
         traffic.delivered(no_ack, redelivered);
         deliveries.taken.add(queue.id, traffic);
@@ -396,7 +378,8 @@ impl Node {
         drop(deliveries);
         if self.firehose.runs_in(&queue.vhost) {
             let name = queue.name.as_str();
-            let copy = TraceCopy::delivered(self, &holder, &message.view(), name, redelivered);
+            let copy =
+                TraceCopy::delivered(&self.firehose, &holder, &message.view(), name, redelivered);
             firehose::publish(self, &queue.vhost, copy);
         }
         if !no_ack {
@@ -415,31 +398,26 @@ impl Node {
         bytes: usize,
     ) {
         self.pause_away(&queue, consumer, Pause::WINDOW);
-        session.wait_for_room(queue, consumer);
+        session.wait_for_room(queue.id, consumer);
         if bytes > FLOODED_BYTES {
             for (queue, consumer) in self.silence_away(session.id) {
-                session.wait_for_room(queue, consumer);
+                session.wait_for_room(queue.id, consumer);
             }
         }
         // It may have drained meanwhile.
-        session.resume_waiting(self);
+        self.resume_waiting(session);
     }
 
     /// The queue has ended a consumer of this node.
     pub(in crate::replication) fn cancelled(&self, consumer: ConsumerId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        if let Some(own) = replication.attachments.remove(consumer) {
+        if let Some(own) = self.attachments.remove(consumer) {
             own.holder.consumer_cancelled(&own.consumer.tag);
         }
     }
 
     /// The queue is deleted. Its leader says so as well, if it lives and has the consumers.
     pub(crate) fn cancel_attached(&self, queue: QueueId) {
-        let Some(Replication { attachments, .. }) = &self.replication else {
-            return;
-        };
+        let attachments = &self.attachments;
         for consumer in attachments.at_queue(queue, HolderId(0)..=HolderId(u64::MAX)) {
             if attachments
                 .get(&consumer)

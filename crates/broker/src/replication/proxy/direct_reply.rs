@@ -3,17 +3,16 @@
 use bytes::Bytes;
 use cluster::{NodeId, Skill};
 
-use crate::engine::Node;
 use crate::format::batch::NewMessage;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
+use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireMessage};
 
-impl Node {
+impl Replication {
     /// Hands a direct reply to the node of its requester. Nobody is told about one that is lost.
     pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
-        let links = self.replication.as_ref().map(|own| &own.links);
-        let takes_name = links.is_some_and(|links| links.has(to, Skill::Routing));
+        let takes_name = self.links.has(to, Skill::Routing);
         let owner = Bytes::copy_from_slice(reply.body);
         let message = WireMessage::of(&MessageView {
             exchange: reply.exchange,

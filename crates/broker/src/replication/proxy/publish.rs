@@ -13,17 +13,18 @@ use cluster::{
 };
 use parking_lot::{Mutex, RwLock};
 
+use crate::engine::complete;
 use crate::engine::route::Route;
 use crate::engine::transient::InlineTurn;
-use crate::engine::{Node, complete};
 use crate::format::batch::{Blob, Command, Commands, NewMessage, message_bytes};
-use crate::log::completion::Origin;
+use crate::log::completion::{Origin, PeerReceipt};
 use crate::queue::Queue;
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// Batches for the queues of one other node. There is no log here: the other node has one.
 pub(crate) struct AwayLane {
-    node: Weak<Node>,
+    replication: Weak<Replication>,
     to: NodeId,
     in_flight: AtomicUsize,
     observer: RwLock<Option<Weak<dyn AppliedObserver>>>,
@@ -43,9 +44,9 @@ struct Sent {
 }
 
 impl AwayLane {
-    pub(crate) fn new(node: Weak<Node>, to: NodeId) -> Self {
+    pub(crate) fn new(replication: Weak<Replication>, to: NodeId) -> Self {
         Self {
-            node,
+            replication,
             to,
             in_flight: AtomicUsize::new(0),
             observer: RwLock::new(None),
@@ -63,19 +64,13 @@ impl AwayLane {
 
 impl ReplicaGroup<Origin> for Arc<AwayLane> {
     fn propose(&self, batch: Batch<Origin>) -> Result<u64, ProposeError<Origin>> {
-        let Some(node) = self.node.upgrade() else {
+        let Some(this) = self.replication.upgrade() else {
             return Err(ProposeError::Stopped {
                 why: "the node has stopped".into(),
                 batch,
             });
         };
-        let Some(replication) = &node.replication else {
-            return Err(ProposeError::NotLeader {
-                leader: None,
-                batch,
-            });
-        };
-        let published = &replication.published;
+        let published = &this.published;
         let number = published.numbers.draw();
         let Batch {
             payload,
@@ -88,7 +83,7 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
             number,
             batch: payload.clone(),
         };
-        if !node.say(self.to, &message) {
+        if !this.say(self.to, &message) {
             drop(waiting);
             return Err(ProposeError::NotLeader {
                 leader: Some(self.to),
@@ -147,6 +142,7 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
 
 /// Messages of one batch from another node, until the last verdict is in.
 pub(crate) struct AwayReceipt {
+    replication: Weak<Replication>,
     from: NodeId,
     number: u64,
     open: AtomicU32,
@@ -155,14 +151,16 @@ pub(crate) struct AwayReceipt {
     limited: Mutex<Vec<Arc<Queue>>>,
 }
 
-impl AwayReceipt {
-    pub(crate) fn verdict(&self, node: &Node, place: u32, verdict: Verdict) {
+impl PeerReceipt for AwayReceipt {
+    fn complete(&self, position: u32, verdict: Verdict) {
         if verdict == Verdict::Rejected {
-            self.refused.lock().push(place);
+            self.refused.lock().push(position);
         }
-        self.landed(node);
+        self.landed();
     }
+}
 
+impl AwayReceipt {
     fn note_limited(&self, route: &Route) {
         for queue in route.queues().filter(|queue| !queue.gate.is_free()) {
             let mut limited = self.limited.lock();
@@ -172,23 +170,27 @@ impl AwayReceipt {
         }
     }
 
-    fn landed(&self, node: &Node) {
+    fn landed(&self) {
         if self.open.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
+        let Some(this) = self.replication.upgrade() else {
+            return;
+        };
         for queue in self.limited.lock().drain(..) {
-            node.tell_size(self.from, &queue);
+            this.tell_size(self.from, &queue);
         }
         let (number, refused) = (self.number, self.refused.lock().clone());
-        node.say(self.from, &Wire::Published { number, refused });
+        this.say(self.from, &Wire::Published { number, refused });
     }
 }
 
-impl Node {
+impl Replication {
     /// Another node publishes to queues that live here.
     pub(in crate::replication) fn publish_for(&self, from: NodeId, number: u64, batch: &[u8]) {
         // One is open until all are on their way.
         let receipt = Arc::new(AwayReceipt {
+            replication: self.weak_self.clone(),
             from,
             number,
             open: AtomicU32::new(1),
@@ -238,23 +240,19 @@ impl Node {
                     has_bcc: blob.has_bcc,
                 };
                 receipt.open.fetch_add(route.verdicts(), Ordering::AcqRel);
-                route.send(self, &meta, &message, &mut inline, || Origin::Away {
-                    receipt: receipt.clone(),
-                    place,
+                route.send(self, &meta, &message, &mut inline, || {
+                    Origin::Peer(receipt.clone(), place)
                 });
             }
             place += 1;
         }
         inline.end(self);
-        receipt.landed(self);
+        receipt.landed();
     }
 
     /// Another node says what became of a batch.
     pub(in crate::replication) fn away_published(&self, number: u64, refused: &[u32]) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let sent = replication.published.waiting.lock().remove(&number);
+        let sent = self.published.waiting.lock().remove(&number);
         let Some(sent) = sent else { return };
         self.pressure.remove(message_bytes(&sent.payload));
         self.landed_away(&sent.payload);
@@ -269,11 +267,8 @@ impl Node {
 
     /// Nobody will say what became of the batches at this node: their publishers are told no.
     pub(in crate::replication) fn give_up_published(&self, node: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         let lost: Vec<Sent> = {
-            let mut waiting = replication.published.waiting.lock();
+            let mut waiting = self.published.waiting.lock();
             let numbers: Vec<u64> = waiting
                 .iter()
                 .filter(|(_, sent)| sent.lane.to == node)
@@ -291,18 +286,4 @@ impl Node {
             sent.lane.ended();
         }
     }
-}
-
-/// An answer of the leader about a batch: the places of the messages that it refused.
-pub(crate) fn refused_places(answer: &Bytes) -> Vec<usize> {
-    answer
-        .chunks_exact(4)
-        .filter_map(|place| place.first_chunk::<4>())
-        .map(|place| u32::from_le_bytes(*place) as usize)
-        .collect()
-}
-
-pub(crate) fn write_refused(places: &[usize]) -> Bytes {
-    let octets = places.iter().map(|place| (*place as u32).to_le_bytes());
-    octets.flatten().collect::<Vec<u8>>().into()
 }

@@ -7,17 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::metadata::{MetadataChange, QueueDeletion, QueueId};
+use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, HolderId};
 use tokio::time::{Instant, sleep};
 
 use crate::base::limits::REMOTE_CALL_MS_MAX;
-use crate::base::offload;
 use crate::client::channel_state::Holder;
 use crate::client::signals::Signal;
-use crate::engine::Node;
 use crate::log::{Commitment, ENDS_LOOK};
-use crate::queue::{Lane, Queue};
+use crate::queue::Queue;
+use crate::replication::Replication;
 use crate::replication::protocol::{Answer, Call, Wire};
 use crate::replication::rpc::{CallError, Place, leaderless};
 
@@ -33,7 +32,7 @@ pub(in crate::replication) fn count(queue: &Queue, call: &Call) -> Option<Counts
     }
 }
 
-impl Node {
+impl Replication {
     /// As `count`, wherever the queue is led: what a follower knows may be old.
     async fn counts(&self, queue: &Queue, call: Call) -> Result<Option<Counts>, Refusal> {
         match self.ask_place(queue, call.clone()).await {
@@ -44,32 +43,24 @@ impl Node {
         }
     }
 
-    /// A client has declared the queue, perhaps once more: its time without use begins anew.
-    pub(crate) async fn use_declared(&self, queue: &Queue) -> Result<Counts, Refusal> {
-        self.counts(queue, Call::Declared)
-            .await?
-            .ok_or_else(|| Refusal::QueueNotFound {
-                queue: queue.name.clone(),
-                vhost: queue.vhost.clone(),
-            })
+    /// Tells the queue's leader that a client has declared it. Returns its counts, or `None` if it is
+    /// about to be deleted.
+    pub(crate) async fn note_declared(&self, queue: &Queue) -> Result<Option<Counts>, Refusal> {
+        self.counts(queue, Call::Declared).await
     }
 
-    /// Deletes a queue by the counts that it has now, whatever the deletion says of them; answers how many messages were
-    /// ready. Once its conditions are found to hold, nobody comes in any more.
-    pub(crate) async fn delete_queue(
+    /// Returns the counts by which a queue is deleted, or `None` if it is gone. If there are conditions
+    /// and they hold, the leader accepts no more consumers.
+    pub(crate) async fn prepare_deletion(
         &self,
         queue: &Queue,
-        mut deletion: QueueDeletion,
-    ) -> Result<u64, Refusal> {
-        let (unused, empty) = (deletion.if_unused, deletion.if_empty);
+        unused: bool,
+        empty: bool,
+    ) -> Result<Option<Counts>, Refusal> {
+        if unused || empty {
+            return self.counts(queue, Call::EndIf { unused, empty }).await;
+        }
         let counts = match self.place(queue) {
-            _ if unused || empty => {
-                match self.counts(queue, Call::EndIf { unused, empty }).await? {
-                    // It is gone, and the name may be another's by now.
-                    None => return Ok(0),
-                    counts => counts,
-                }
-            }
             // A queue whose node is dead can be deleted all the same.
             Place::At(node) if self.is_gone(node) => None,
             Place::Nowhere => None,
@@ -77,21 +68,16 @@ impl Node {
                 self.counts(queue, Call::Counts).await.unwrap_or_default()
             }
         };
-        (deletion.ready, deletion.consumers) = counts.unwrap_or_default();
-        let ready = deletion.ready;
-        let deleted = self.apply(&MetadataChange::DeleteQueue(deletion)).await;
-        if deleted.is_err() && (unused || empty) {
-            queue.stay();
-            self.say_to_leader(queue, &Wire::Stay { queue: queue.id.0 });
-        }
-        deleted.map(|_| ready)
+        Ok(Some(counts.unwrap_or_default()))
     }
 
-    /// Pushes the deadline of a delivery back. Answers whether the channel holds it, as far as this node knows.
-    pub(crate) fn extend(&self, queue: &Arc<Queue>, holder: HolderId, entry: EntryId) -> bool {
-        if !self.is_away(queue) {
-            return queue.extend(self, holder, entry);
-        }
+    /// Tells the queue's leader that a conditional deletion was refused.
+    pub(crate) fn cancel_deletion(&self, queue: &Queue) {
+        self.say_to_leader(queue, &Wire::Stay { queue: queue.id.0 });
+    }
+
+    /// Asks the queue's leader to push the deadline of a delivery back.
+    pub(crate) fn extend_away(&self, queue: &Queue, holder: HolderId, entry: EntryId) {
         let (holder, entry) = (holder.0, entry.0);
         // If nobody hears it, the timeout begins anew with the next leader.
         self.say_to_leader(
@@ -102,20 +88,16 @@ impl Node {
                 entry,
             },
         );
-        true
     }
 
-    /// Keeps an application's reason for a delivery. Answers whether its queue hears of it.
-    pub(crate) fn note_reason(
+    /// Sends an application's reason for a delivery to the queue's leader. Returns whether it was sent.
+    pub(crate) fn note_reason_away(
         &self,
         queue: &Queue,
         holder: HolderId,
         entry: EntryId,
         reason: &str,
     ) -> bool {
-        if !self.is_away(queue) {
-            return queue.note_reason(holder, entry, reason);
-        }
         let (holder, entry, reason) = (holder.0, entry.0, reason.to_owned());
         self.say_to_leader(
             queue,
@@ -180,7 +162,7 @@ impl Node {
                 Err(CallError::Refused(refusal)) => return Err(refusal),
                 Ok(None) => {}
             }
-            let messages = offload::in_place(queue.counts().messages(), || queue.purge(self));
+            let messages = self.purge_here(queue);
             // Else it may have stopped halfway, and the next leader does the rest.
             if !self.is_away(queue) {
                 return self.commit_ends(queue).await.map(|()| messages);
@@ -191,7 +173,7 @@ impl Node {
     /// Returns when a majority knows of all that has left the queue so far.
     async fn commit_ends(&self, queue: &Queue) -> Result<(), Refusal> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
-        if let Lane::Group(group) = queue.lane
+        if let Some(group) = queue.lane.group()
             && let Some(lot) = self.groups.open_ends(group)
         {
             while self.groups.commitment(group, lot) != Commitment::Committed {

@@ -22,10 +22,10 @@ use crate::base::clock;
 use crate::client::channel_state::Holder;
 use crate::client::connection_state::{GUEST_MECHANISM, SessionOptions, SessionShared};
 use crate::client::outbox::{OUTBOX_MARK, Outbox, Outgoing};
-use crate::engine::Node;
 use crate::format::batch::Blob;
 use crate::queue::get::Fetched;
 use crate::queue::{After, Queue};
+use crate::replication::Replication;
 use crate::replication::protocol::{Answer, Attach, Call, Wire, WireFault, WireMessage};
 use crate::replication::rpc::Place;
 
@@ -37,13 +37,13 @@ pub(in crate::replication) struct Guests {
 
 /// The way from a queue to a channel of another node.
 struct GuestOutbox {
-    node: Weak<Node>,
+    replication: Weak<Replication>,
     to: NodeId,
 }
 
 impl Outbox for GuestOutbox {
     fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
-        let Some(node) = self.node.upgrade() else {
+        let Some(this) = self.replication.upgrade() else {
             return 0;
         };
         for outgoing in out {
@@ -71,7 +71,7 @@ impl Outbox for GuestOutbox {
                 | Outgoing::CommitOk => None,
             };
             if let Some(message) = message
-                && !node.say(self.to, &message)
+                && !this.say(self.to, &message)
             {
                 tracing::debug!(
                     node = self.to.0,
@@ -79,15 +79,18 @@ impl Outbox for GuestOutbox {
                 );
             }
         }
-        match &node.replication {
-            Some(replication) => replication.links.waiting_bytes(self.to),
-            None => 0,
-        }
+        this.links.waiting_bytes(self.to)
     }
 }
 
 impl Guests {
-    fn of(&self, node: &Node, from: NodeId, holder: HolderId, channel: u16) -> Arc<Holder> {
+    fn of(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        holder: HolderId,
+        channel: u16,
+    ) -> Arc<Holder> {
         let make = || {
             let mut capabilities = Table::new();
             capabilities.insert("consumer_cancel_notify", Value::Bool(true));
@@ -101,7 +104,7 @@ impl Guests {
                 local: nowhere,
                 client_properties: properties,
                 outbox: Arc::new(GuestOutbox {
-                    node: node.me.clone(),
+                    replication: replication.weak_self.clone(),
                     to: from,
                 }),
                 channel_max: 0,
@@ -113,10 +116,10 @@ impl Guests {
             let id = ConnectionId(holder.0);
             // The node that has the client's socket pulls its levers.
             let client = ClientFlow::default();
-            let memory = node.flow.memory.connection();
+            let memory = replication.flow.memory.connection();
             let opened = clock::now().0;
             let session = Arc::new(SessionShared::new(id, options, opened, client, memory));
-            let bounds = node.flow.options.bounds;
+            let bounds = replication.flow.options.bounds;
             (
                 from,
                 Arc::new(Holder::new(holder, channel, session, bounds)),
@@ -126,10 +129,7 @@ impl Guests {
     }
 
     /// Guests whose link had no room, and has now.
-    pub(in crate::replication) fn resume(&self, node: &Node) {
-        let Some(replication) = &node.replication else {
-            return;
-        };
+    pub(in crate::replication) fn resume(&self, replication: &Replication) {
         let mut guests: Vec<_> = self
             .holders
             .iter()
@@ -139,18 +139,17 @@ impl Guests {
         guests.shuffle(&mut rand::rng());
         for (at, guest) in guests {
             if replication.links.waiting_bytes(at) <= OUTBOX_MARK / 2 {
-                guest.session.resume_waiting(node);
+                replication.resume_waiting(&guest.session);
             }
         }
     }
 }
 
-impl Node {
+impl Replication {
     /// If it was a guest that kept deliveries for too long, its own node takes them back or closes its channel. To be called
     /// before they are delivered again.
     pub(crate) fn tell_late(&self, queue: QueueId, late: &TimedOut) {
-        let guests = self.replication.as_ref().map(|own| &own.inward.holders);
-        let Some(at) = guests.and_then(|all| Some(all.get(&late.holder)?.0)) else {
+        let Some(at) = self.inward.holders.get(&late.holder).map(|guest| guest.0) else {
             return;
         };
         let (holder, timeout_ms) = (late.holder.0, late.timeout_ms);
@@ -170,10 +169,8 @@ impl Node {
         from: NodeId,
         holder: u64,
         channel: u16,
-    ) -> Option<Arc<Holder>> {
-        let replication = self.replication.as_ref()?;
-        let holder = HolderId(holder);
-        Some(replication.inward.of(self, from, holder, channel))
+    ) -> Arc<Holder> {
+        self.inward.of(self, from, HolderId(holder), channel)
     }
 
     /// Its node lets a consumer go on: it does when the link has room.
@@ -191,23 +188,23 @@ impl Node {
             state.machine.pause(consumer, guest.session.lack_of_room());
             Some(guest.clone())
         });
-        queue.resume(self, consumer, why);
+        self.resume(queue, consumer, why);
         if let Some(guest) = guest {
-            guest.session.wait_for_room(queue.clone(), consumer);
-            guest.session.resume_waiting(self);
+            guest.session.wait_for_room(queue.id, consumer);
+            self.resume_waiting(&guest.session);
         }
     }
 
     /// The queue, if this node decides in it.
-    pub(in crate::replication) fn led(&self, queue: u64) -> Option<Arc<Queue>> {
+    pub(in crate::replication) fn led_queue(&self, queue: u64) -> Option<Arc<Queue>> {
         let queue = self.queue(QueueId(queue))?;
-        let is_ending = self.replication.as_ref()?.is_ending.load(Ordering::Acquire);
+        let is_ending = self.is_ending.load(Ordering::Acquire);
         (self.place(&queue) == Place::Here && !is_ending).then_some(queue)
     }
 
     pub(in crate::replication) fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
         if let Call::Purge = call
-            && let Some(queue) = self.led(queue)
+            && let Some(queue) = self.led_queue(queue)
         {
             return self.purge_for(from, number, queue);
         }
@@ -217,15 +214,15 @@ impl Node {
 
     /// All groups' heartbeats come over the same link: it must wait neither for a long purge nor for its commit.
     fn purge_for(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
-        let Some(node) = self.me.upgrade() else {
+        let Some(this) = self.weak_self.upgrade() else {
             return;
         };
         tokio::spawn(async move {
-            let answer = match node.purge(&queue).await {
+            let answer = match this.purge(&queue).await {
                 Ok(messages) => Answer::Purged { messages },
                 Err(_) => Answer::Fault(WireFault::NotHere),
             };
-            node.say(from, &Wire::Answered { number, answer });
+            this.say(from, &Wire::Answered { number, answer });
         });
     }
 
@@ -233,7 +230,7 @@ impl Node {
         if let Call::Copy = call {
             return self.answer_copy(from, queue);
         }
-        let Some(queue) = self.led(queue) else {
+        let Some(queue) = self.led_queue(queue) else {
             return Answer::Fault(WireFault::NotHere);
         };
         match call {
@@ -260,8 +257,7 @@ impl Node {
     }
 
     fn answer_copy(&self, from: NodeId, queue: u64) -> Answer {
-        let replication = self.replication.as_ref();
-        let is_extended = replication.is_some_and(|own| own.links.has(from, Skill::ExtendedStats));
+        let is_extended = self.links.has(from, Skill::ExtendedStats);
         let queue = self.queue(QueueId(queue));
         match queue.and_then(|queue| self.copy_of(&queue)) {
             Some(copy) if is_extended => Answer::ExtendedCopy {
@@ -286,9 +282,7 @@ impl Node {
     }
 
     fn guest_get(&self, from: NodeId, queue: &Arc<Queue>, holder: u64, no_ack: bool) -> Answer {
-        let Some(guest) = self.guest(from, holder, 0) else {
-            return Answer::Fault(WireFault::NotHere);
-        };
+        let guest = self.guest(from, holder, 0);
         if queue.counts().ready > 0
             && let Some(group) = queue.wants_first_mark(self)
         {
@@ -336,9 +330,7 @@ impl Node {
             consumer,
             held,
         } = attach;
-        let Some(guest) = self.guest(from, *holder, *channel) else {
-            return Answer::Fault(WireFault::NotHere);
-        };
+        let guest = self.guest(from, *holder, *channel);
         if let Some(group) = queue.wants_first_mark(self) {
             self.groups.hurry(group);
         }
@@ -371,12 +363,10 @@ impl Node {
         cause: ReturnCause,
     ) {
         let mut after = After::default();
-        queue.detach(self, holder, cause, &mut after);
+        self.detach_from(queue, holder, cause, &mut after);
         self.carry_out(queue, after);
-        if let Some(replication) = &self.replication {
-            // No other queue has it.
-            let guests = &replication.inward.holders;
-            guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
-        }
+        // No other queue has it.
+        let guests = &self.inward.holders;
+        guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
     }
 }

@@ -6,7 +6,6 @@ use broker_core::queue::{EntryId, HolderId, Settlement};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
-use crate::engine::Node;
 use crate::queue::{After, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};
@@ -38,7 +37,7 @@ impl Unsent {
     }
 }
 
-impl Node {
+impl Replication {
     /// Answers false when it is kept for later.
     pub(crate) fn settle_away(
         &self,
@@ -47,16 +46,13 @@ impl Node {
         entries: &[EntryId],
         how: Settlement,
     ) -> bool {
-        let Some(replication) = &self.replication else {
-            return false;
-        };
         let settle = UnsentSettle {
             queue: queue.id,
             holder,
             entries: entries.to_vec(),
             how,
         };
-        let unsent = &replication.unsent.0;
+        let unsent = &self.unsent.0;
         let waits = unsent
             .lock()
             .iter()
@@ -70,10 +66,10 @@ impl Node {
 
     /// Tells the node that leads the queue, if every consumer of the channel at the queue is there.
     fn send_settle(&self, queue: &Queue, settle: &UnsentSettle) -> bool {
-        let (Some(replication), Place::At(node)) = (&self.replication, self.place(queue)) else {
+        let Place::At(node) = self.place(queue) else {
             return false;
         };
-        if !replication.are_at(node, queue, settle.holder) {
+        if !self.are_at(node, queue, settle.holder) {
             return false;
         }
         self.say(
@@ -88,10 +84,7 @@ impl Node {
     }
 
     pub(super) fn send_unsent(&self) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let unsent = std::mem::take(&mut *replication.unsent.0.lock());
+        let unsent = std::mem::take(&mut *self.unsent.0.lock());
         let mut left = Vec::new();
         for settle in unsent {
             let Some(queue) = self.queue(settle.queue) else {
@@ -99,7 +92,7 @@ impl Node {
             };
             let sent = match self.place(&queue) {
                 Place::Here => {
-                    let is_here = replication.are_at(replication.me(), &queue, settle.holder);
+                    let is_here = self.are_at(self.me(), &queue, settle.holder);
                     if is_here {
                         let mut after = After::default();
                         queue.settle_here(
@@ -120,14 +113,12 @@ impl Node {
             }
         }
         if !left.is_empty() {
-            let mut unsent = replication.unsent.0.lock();
+            let mut unsent = self.unsent.0.lock();
             left.append(&mut unsent);
             *unsent = left;
         }
     }
-}
 
-impl Replication {
     /// Whether every consumer of the channel at the queue is attached to this node.
     fn are_at(&self, node: NodeId, queue: &Queue, holder: HolderId) -> bool {
         let consumers = self.attachments.at_queue(queue.id, holder..=holder);

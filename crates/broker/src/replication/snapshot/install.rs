@@ -18,13 +18,14 @@ use storage::{Item, Location, StorageError, StreamId, Tier};
 
 use super::send::{Message, SnapshotError, newest_on_disk};
 use crate::base::clock;
-use crate::engine::{Node, delayed};
+use crate::engine::{Engine, delayed};
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch;
 use crate::format::delivery_state::Counted;
 use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
 use crate::format::message_ref::Content;
 use crate::queue::{Queue, QueueState};
+use crate::replication::Replication;
 
 const NEWS_LOOK: Duration = Duration::from_millis(5);
 
@@ -32,47 +33,51 @@ const NEWS_LOOK: Duration = Duration::from_millis(5);
 type Run = Result<Vec<Message>, SnapshotError>;
 
 pub(super) fn install_metadata(
-    node: &Arc<Node>,
+    replication: &Replication,
     index: u64,
     blob: &[u8],
 ) -> Result<(), SnapshotError> {
-    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
-    node.storage
+    replication
+        .storage
         .checkpoints()
         .put(&[(METADATA_STORE, index, blob)])?;
-    let tenants_before = tenants(node);
-    node.metadata.restore(blob)?;
-    node.metadata.ask_again();
-    forget_exchanges(node);
-    node.firehose.adjust(&node.metadata.read());
-    replication.refresh_nodes(node);
-    let left = declare_missing(node);
-    let next = node.metadata.read().next_queue();
-    node.heard_of_queues_below(next.0);
+    let tenants_before = tenants(replication);
+    replication.metadata.restore(blob)?;
+    replication.metadata.ask_again();
+    forget_exchanges(replication);
+    replication.firehose.adjust(&replication.metadata.read());
+    replication.refresh_nodes();
+    let left = declare_missing(replication);
+    let next = replication.metadata.read().next_queue();
+    replication.heard_of_queues_below(next.0);
     replication.forget_early_below(next);
-    for queue in node.all_queues() {
+    for queue in replication.all_queues() {
         if !left.contains(&queue.id) {
-            node.remove_queue(queue.id);
+            replication.remove_queue(queue.id);
         }
     }
     // Of queues whose declaration was not applied again since the start.
-    node.drop_deleted_stores(node.storage.segments().stores());
-    tell_tenants(node, tenants_before);
+    replication.drop_deleted_stores(replication.storage.segments().stores());
+    tell_tenants(replication, tenants_before);
     Ok(())
 }
 
 /// Ends what is kept under the names of exchanges that were deleted in the changes that this node has missed.
-fn forget_exchanges(node: &Node) {
-    node.histories.forget_all();
-    let metadata = node.metadata.read();
-    node.traffic.exchanges.forget_where(|vhost, name| {
-        let vhost = metadata.vhost(vhost).ok();
-        vhost.and_then(|vhost| vhost.exchange(name)).is_none()
-    });
+fn forget_exchanges(replication: &Replication) {
+    replication.histories.forget_all();
+    let metadata = replication.metadata.read();
+    replication
+        .stats
+        .traffic
+        .exchanges
+        .forget_where(|vhost, name| {
+            let vhost = metadata.vhost(vhost).ok();
+            vhost.and_then(|vhost| vhost.exchange(name)).is_none()
+        });
 }
 
-fn tenants(node: &Node) -> HashSet<Tenant> {
-    let metadata = node.metadata.read();
+fn tenants(replication: &Replication) -> HashSet<Tenant> {
+    let metadata = replication.metadata.read();
     let users = metadata.users().map(|(name, _)| Tenant::User(name.clone()));
     let vhosts = metadata
         .vhosts()
@@ -81,45 +86,49 @@ fn tenants(node: &Node) -> HashSet<Tenant> {
 }
 
 /// Those that were deleted lose their connections; the others may have other limits.
-fn tell_tenants(node: &Node, before: HashSet<Tenant>) {
-    let now = tenants(node);
+fn tell_tenants(replication: &Replication, before: HashSet<Tenant>) {
+    let now = tenants(replication);
     now.iter()
-        .for_each(|tenant| node.in_hand_limits_changed(tenant));
+        .for_each(|tenant| replication.in_hand_limits_changed(tenant));
     let gone = before.into_iter().filter(|tenant| !now.contains(tenant));
     let events = gone.map(|tenant| match tenant {
         Tenant::User(user) => MetadataEvent::UserDeleted { user },
         Tenant::Vhost(vhost) => MetadataEvent::VhostDeleted { vhost },
     });
-    node.on_events(&Vec::from_iter(events));
+    replication.on_events(&Vec::from_iter(events));
 }
 
 /// Makes the queues that the metadata have and the node has not; answers all that there should be.
-fn declare_missing(node: &Arc<Node>) -> HashSet<QueueId> {
-    let records: Vec<_> = node.metadata.read().queues().cloned().collect();
-    let delaying = delayed::exchanges(&node.metadata.read());
+fn declare_missing(replication: &Replication) -> HashSet<QueueId> {
+    let records: Vec<_> = replication.metadata.read().queues().cloned().collect();
+    let delaying = delayed::exchanges(&replication.metadata.read());
     let (known, missing): (Vec<_>, Vec<_>) = records
         .iter()
-        .partition(|record| node.queue(record.id).is_some());
+        .partition(|record| replication.queue(record.id).is_some());
     let mut missing: Vec<Queue> = missing
         .iter()
-        .map(|record| node.new_queue(record))
+        .map(|record| replication.new_queue(record))
         .collect();
     for exchange in &delaying {
-        if exchange.delay_store.and_then(|id| node.queue(id)).is_none() {
-            missing.extend(delayed::store(node, exchange));
+        if exchange
+            .delay_store
+            .and_then(|id| replication.queue(id))
+            .is_none()
+        {
+            missing.extend(delayed::store(replication, exchange));
         }
     }
     // Once one is there, those before it that are not count as deleted, and their messages are dropped.
     missing.sort_unstable_by_key(|queue| queue.id);
     let declared: Vec<_> = missing
         .into_iter()
-        .map(|queue| node.declared(queue))
+        .map(|queue| replication.declared(queue))
         .collect();
     // Not before all are there that dead letters may go to.
-    declared.iter().for_each(|queue| queue.awake(node));
+    declared.iter().for_each(|queue| replication.awake(queue));
     for record in known {
-        if let Some(queue) = node.queue(record.id) {
-            queue.reconfigure(node, &record.settings);
+        if let Some(queue) = replication.queue(record.id) {
+            replication.reconfigure(&queue, &record.settings);
         }
     }
     let queues = records.iter().map(|record| record.id);
@@ -129,36 +138,35 @@ fn declare_missing(node: &Arc<Node>) -> HashSet<QueueId> {
 }
 
 pub(super) fn install_group(
-    node: &Node,
+    replication: &Replication,
     stream: StreamId,
     index: u64,
     chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
 ) -> Result<(), SnapshotError> {
-    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
     let mut runs = chunks
         .flat_map(|chunk| runs_of(chunk).unwrap_or_else(|error| vec![Err(error)]))
         .peekable();
     let mut installed = HashSet::new();
     while let Some(first) = runs.next().transpose()? {
         let id = QueueId(first[0].queue);
-        await_news(node, id)?;
+        await_news(replication, id)?;
         // Else it was deleted.
-        let Some(queue) = node.queue(id) else {
+        let Some(queue) = replication.queue(id) else {
             continue;
         };
         let is_own = |run: &Run| !run.as_ref().is_ok_and(|run| run[0].queue != id.0);
         let own = iter::once(Ok(first)).chain(iter::from_fn(|| runs.next_if(is_own)));
-        install_queue(node, &queue, index, own)?;
+        install_queue(replication, &queue, index, own)?;
         installed.insert(id);
     }
     // All others are empty, those that are not known yet as well.
-    newest_on_disk(node).map_or(Ok(()), |id| await_news(node, id))?;
+    newest_on_disk(replication).map_or(Ok(()), |id| await_news(replication, id))?;
     replication.forget_early(stream, index);
-    let mut others = node.queues_of(stream);
+    let mut others = replication.queues_of(stream);
     others.retain(|queue| !installed.contains(&queue.id));
     others
         .iter()
-        .try_for_each(|queue| install_queue(node, queue, index, iter::empty()))
+        .try_for_each(|queue| install_queue(replication, queue, index, iter::empty()))
 }
 
 /// None of them is empty.
@@ -177,9 +185,8 @@ fn runs_of(chunk: io::Result<Bytes>) -> Result<Vec<Run>, SnapshotError> {
 }
 
 /// The news of a queue comes through the group of the metadata, and may be later than its messages.
-fn await_news(node: &Node, queue: QueueId) -> Result<(), SnapshotError> {
-    let replication = node.replication.as_ref().ok_or(SnapshotError::Gone)?;
-    while !node.knows_of(queue) {
+fn await_news(replication: &Replication, queue: QueueId) -> Result<(), SnapshotError> {
+    while !replication.knows_of(queue) {
         if replication.is_ending.load(Ordering::Acquire) {
             return Err(SnapshotError::Gone);
         }
@@ -189,16 +196,16 @@ fn await_news(node: &Node, queue: QueueId) -> Result<(), SnapshotError> {
 }
 
 fn install_queue(
-    node: &Node,
+    replication: &Replication,
     queue: &Arc<Queue>,
     index: u64,
     runs: impl Iterator<Item = Run>,
 ) -> Result<(), SnapshotError> {
-    let (store, segments) = (queue.store(), node.storage.segments());
+    let (store, segments) = (queue.store(), replication.storage.segments());
     let mut successor = Successor {
-        node,
+        engine: replication,
         queue,
-        machine: QueueMachine::new(queue.kind, &node.settings_of(queue), clock::now()),
+        machine: QueueMachine::new(queue.kind, &replication.settings_of(queue), clock::now()),
         counted: Vec::new(),
     };
     let checkpoint = segments.without_compaction(|| {
@@ -208,22 +215,23 @@ fn install_queue(
         segments.sync(&[store])?;
         Ok::<_, SnapshotError>(queue.with_state(|state| successor.take_over(state, index)))
     })?;
-    node.storage
+    replication
+        .storage
         .checkpoints()
         .put(&[(store, index, &checkpoint)])?;
     // The metadata have gone on meanwhile.
-    if node.queue(queue.id).is_none() {
-        node.storage.drop_store(store);
+    if replication.queue(queue.id).is_none() {
+        replication.storage.drop_store(store);
         return Ok(());
     }
-    queue.set_rules(&node.settings_of(queue));
-    queue.tell_kept(node);
+    queue.set_rules(&replication.settings_of(queue));
+    replication.refresh_size(queue);
     Ok(())
 }
 
 /// A queue's next state, while it is put together.
 struct Successor<'a> {
-    node: &'a Node,
+    engine: &'a Engine,
     queue: &'a Queue,
     machine: QueueMachine<Content>,
     /// Of those that were returned, or have died.
@@ -250,7 +258,7 @@ impl Successor<'_> {
             attributes: attributes_of(queue, message).pack(),
             parts,
         });
-        let segments = self.node.storage.segments();
+        let segments = self.engine.storage.segments();
         let mut written = segments
             .append(queue.store(), &Vec::from_iter(items))?
             .into_iter();
@@ -279,7 +287,7 @@ impl Successor<'_> {
                 && new.is_none_or(|new| new.content.place() != Some((tier, place)))
             {
                 ledger.ended(old.id, tier == Tier::Durable);
-                self.node
+                self.engine
                     .storage
                     .tier(tier)
                     .release(self.queue.store(), &[*place]);

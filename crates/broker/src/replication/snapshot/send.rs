@@ -14,13 +14,13 @@ use storage::{Run, StorageError, Tier};
 use thiserror::Error;
 
 use super::install::{install_group, install_metadata};
-use crate::engine::Node;
-use crate::engine::apply::QueueGroup;
-use crate::engine::metadata_machine::MetadataMachine;
 use crate::format::delivery_state::{Counted, Standing};
 use crate::format::ids::group_of;
 use crate::format::message_ref::Content;
 use crate::queue::Queue;
+use crate::replication::Replication;
+use crate::replication::metadata_group::ReplicatedMetadata;
+use crate::replication::queue_group::ReplicatedGroup;
 
 /// Bytes of messages in one chunk.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -68,13 +68,13 @@ impl Message {
     }
 }
 
-impl SnapshotMachine for MetadataMachine {
+impl SnapshotMachine for ReplicatedMetadata {
     type Error = SnapshotError;
 
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
-        let node = self.node().ok_or(SnapshotError::Gone)?;
+        let replication = self.replication().ok_or(SnapshotError::Gone)?;
         let mut blob = Vec::new();
-        let index = node.metadata.checkpoint(&mut blob);
+        let index = replication.metadata.checkpoint(&mut blob);
         chunk(blob.into());
         index.ok_or(SnapshotError::Empty)
     }
@@ -84,25 +84,26 @@ impl SnapshotMachine for MetadataMachine {
         index: u64,
         chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), SnapshotError> {
-        let node = self.node().ok_or(SnapshotError::Gone)?;
+        let replication = self.replication().ok_or(SnapshotError::Gone)?;
         let blob = chunks.next().ok_or(SnapshotError::Empty)??;
-        install_metadata(&node, index, &blob)
+        install_metadata(&replication, index, &blob)
     }
 }
 
-impl SnapshotMachine for QueueGroup {
+impl SnapshotMachine for ReplicatedGroup {
     type Error = SnapshotError;
 
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
-        let node = self.node().ok_or(SnapshotError::Gone)?;
-        let replication = node.replication.as_ref();
-        let knows_all = newest_on_disk(&node).is_none_or(|queue| node.knows_of(queue));
-        if !knows_all || replication.is_some_and(|own| own.has_early(self.stream())) {
+        let replication = self.replication().ok_or(SnapshotError::Gone)?;
+
+        let knows_all =
+            newest_on_disk(&replication).is_none_or(|queue| replication.knows_of(queue));
+        if !knows_all || replication.has_early(self.stream()) {
             return Err(SnapshotError::Early);
         }
         let mut out = Outgoing::default();
-        for queue in node.queues_of(self.stream()) {
-            queue.mark_again(&node);
+        for queue in replication.queues_of(self.stream()) {
+            queue.mark_again(&replication);
             let mut from = 0;
             loop {
                 let slice = slice_of(&queue, from);
@@ -111,7 +112,7 @@ impl SnapshotMachine for QueueGroup {
                 let mut ahead = None;
                 for message in slice
                     .into_iter()
-                    .filter_map(|one| loaded(&node, &queue, one, &mut ahead))
+                    .filter_map(|one| loaded(&replication, &queue, one, &mut ahead))
                 {
                     if !out.add(message, chunk)? {
                         return Ok(0);
@@ -123,13 +124,13 @@ impl SnapshotMachine for QueueGroup {
         // It leaves out what has ended here. If that is overdue, it may be the receiver that the majority lacks.
         group_of(self.stream())
             .into_iter()
-            .for_each(|group| node.groups.await_ends(group));
+            .for_each(|group| replication.groups.await_ends(group));
         Ok(0)
     }
 
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
-        let node = self.node().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(tempfile::tempfile_in(&node.options.data_dir)?))
+        let replication = self.replication().ok_or(io::ErrorKind::NotFound)?;
+        Ok(Box::new(tempfile::tempfile_in(&replication.data_dir)?))
     }
 
     fn install(
@@ -137,14 +138,15 @@ impl SnapshotMachine for QueueGroup {
         index: u64,
         chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), SnapshotError> {
-        let node = self.node().ok_or(SnapshotError::Gone)?;
-        install_group(&node, self.stream(), index, chunks)
+        let replication = self.replication().ok_or(SnapshotError::Gone)?;
+        install_group(&replication, self.stream(), index, chunks)
     }
 }
 
 /// After a start a queue may have segments before its declaration is applied again.
-pub(super) fn newest_on_disk(node: &Node) -> Option<QueueId> {
-    node.storage
+pub(super) fn newest_on_disk(replication: &Replication) -> Option<QueueId> {
+    replication
+        .storage
         .segments()
         .stores()
         .iter()
@@ -202,7 +204,7 @@ fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
 
 /// The message with its bytes. One that has gone meanwhile is left out; so is what cannot be read, which was reported.
 fn loaded(
-    node: &Node,
+    replication: &Replication,
     queue: &Queue,
     (message, content): (Message, Content),
     ahead: &mut Option<Run>,
@@ -211,12 +213,14 @@ fn loaded(
     let again = || {
         queue.with_state(|state| {
             let entry = state.machine.entry(EntryId(message.entry))?;
-            node.load(queue.store(), &entry.content)
+            replication.load(queue.store(), &entry.content)
         })
     };
     let read = match &content {
-        Content::Stored(place) => node.read_ahead(queue.store(), Tier::Durable, place, ahead),
-        content => node.load(queue.store(), content),
+        Content::Stored(place) => {
+            replication.read_ahead(queue.store(), Tier::Durable, place, ahead)
+        }
+        content => replication.load(queue.store(), content),
     };
     let blob = read.or_else(again)?.bytes();
     Some(Message { blob, ..message })

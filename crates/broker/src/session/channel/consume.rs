@@ -60,7 +60,7 @@ impl Channel {
         if self
             .consumers
             .get(&tag)
-            .is_some_and(|(queue, id)| queue.has_consumer(*id) || self.node.has_attachment(*id))
+            .is_some_and(|(queue, id)| self.node.has_consumer(queue, *id))
         {
             return Err(Refusal::ConsumerTagInUse {
                 tag: tag.as_str().into(),
@@ -102,7 +102,10 @@ impl Channel {
             cancel_notify: self.holder.session.cancel_notify,
             paused,
         };
-        self.holder.deliveries.lock().touch(&self.node, queue.id);
+        self.holder
+            .deliveries
+            .lock()
+            .touch(queue.id, |id| self.node.has_queue(id));
         self.holder.session.flow.note_consumes();
         let mut after = After::default();
         self.node
@@ -153,8 +156,8 @@ impl Channel {
     pub fn start_consumer(&mut self, tag: &ConsumerTag) {
         if let Some((queue, consumer)) = self.consumers.get(tag) {
             let session = &self.holder.session;
-            session.wait_for_room(queue.clone(), *consumer);
-            session.resume_waiting(&self.node);
+            session.wait_for_room(queue.id, *consumer);
+            self.node.resume_waiting(session);
         }
     }
 
@@ -174,7 +177,7 @@ impl Channel {
         self.node.await_deliveries(&queue, consumer).await;
         self.node.stop_waiting(&self.holder, consumer);
         let mut after = After::default();
-        queue.remove_consumer(&self.node, consumer, &mut after);
+        self.node.remove_consumer(&queue, consumer, &mut after);
         if let Some(deletion) = self.node.carry_out(&queue, after) {
             let _ = deletion.await;
         }

@@ -64,11 +64,11 @@ impl Channel {
         }
         let queue = self.live(&*self.open_queue(&queue)?)?;
         // Else those who poll would keep the log busy.
-        if !self.node.replicates(queue.lane) || queue.counts().ready > 0 {
+        if !queue.lane.is_replicated() || queue.counts().ready > 0 {
             self.mark_first(&queue).await;
         }
         // Given back at the end, when the message counts itself or there is none.
-        let _place = self.node.fetching(&self.holder, no_ack)?;
+        let _place = self.node.engine.fetching(&self.holder, no_ack)?;
         if self.node.is_away(&queue) || self.node.withholds(queue.lane) {
             let got = self.node.get_away(&queue, &self.holder, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
@@ -97,13 +97,13 @@ impl Channel {
         let delivery_tag = match no_ack {
             true => deliveries.unacked.pass().0,
             false => {
-                deliveries.touch(&self.node, queue.id);
+                deliveries.touch(queue.id, |id| self.node.has_queue(id));
                 deliveries.unacked.push(queue.id, delivery.entry, None).0
             }
         };
         drop(deliveries);
         if no_ack {
-            self.node.taken_for_good(&queue, &[delivery.entry], None);
+            self.node.taken_for_good(&queue, delivery.entry);
         }
         let got = GotMessage {
             delivery_tag,
@@ -126,14 +126,14 @@ impl Channel {
         } = got;
         let mut deliveries = self.holder.deliveries.lock();
         deliveries.got(queue.id, no_ack, redelivered);
-        deliveries.touch(&self.node, queue.id);
+        deliveries.touch(queue.id, |id| self.node.has_queue(id));
         let delivery_tag = match no_ack {
             true => deliveries.unacked.pass().0,
             false => deliveries.unacked.push(queue.id, entry, None).0,
         };
         drop(deliveries);
         if no_ack {
-            self.node.taken_for_good(queue, &[entry], None);
+            self.node.taken_for_good(queue, entry);
         }
         let got = GotMessage {
             delivery_tag,
@@ -154,7 +154,7 @@ impl Channel {
         }
         let name = queue.name.as_str();
         let told = |view: MessageView<'_>| {
-            TraceCopy::delivered(node, holder, &view, name, got.redelivered)
+            TraceCopy::delivered(&node.firehose, holder, &view, name, got.redelivered)
         };
         firehose::publish(node, &queue.vhost, got.with_view(told).flatten());
     }

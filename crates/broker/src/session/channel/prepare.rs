@@ -10,7 +10,6 @@ use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
 use super::Channel;
 use super::publish::Publish;
 use super::publish_batch::RUN_BODY_BYTES_MAX;
-use crate::engine::Node;
 use crate::engine::direct_reply::REPLY_QUEUE;
 use crate::engine::route::Route;
 use crate::format::batch::{EntryMeta, NewMessage};
@@ -18,6 +17,7 @@ use crate::format::routing_key::RoutingKey;
 use crate::log::republish_progress::Progress;
 use crate::queue::Queue;
 use crate::session::control_exchange::Door;
+use crate::session::node::Node;
 
 impl Channel {
     /// Checks a publish and finds its route.

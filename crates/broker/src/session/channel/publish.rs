@@ -194,7 +194,7 @@ impl Channel {
             owner: &owner,
         };
         let queues = prepared.route.queue_names(&self.node);
-        let copy = TraceCopy::published(&self.node, &self.holder, &message, queues);
+        let copy = TraceCopy::published(&self.node.firehose, &self.holder, &message, queues);
         firehose::publish(&self.node, &self.holder.session.options.vhost, copy);
     }
 

@@ -9,13 +9,14 @@ use super::Channel;
 use super::prepare::Prepared;
 use super::publish::Publish;
 use crate::client::outbox::Outgoing;
+use crate::engine::release::tell_parked;
 use crate::engine::route::Route;
 use crate::format::batch::NewMessage;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
 use crate::log::completion::{CommitReceipt, Origin};
 use crate::queue::Queue;
-use crate::queue::admission::{Admission, Load, tell_parked};
+use crate::queue::admission::{Admission, Load};
 use crate::queue::parked::{Parked, ParkedMessage};
 
 impl Channel {
@@ -76,7 +77,7 @@ impl Channel {
                 ticket: 0,
             };
             match queue.gate.park(node, &queue, holder, parked) {
-                None => queue.let_in(node),
+                None => node.release_parked(&queue),
                 Some(parked) => tell_parked(node, vec![parked], Verdict::Stored),
             }
         }
@@ -91,7 +92,7 @@ impl Channel {
         }
         self.tell_rejected(origin);
         if holder.publishes_plainly() {
-            holder.refused_plainly(node, queue);
+            holder.refused_plainly(&node.flow, &queue.vhost, &queue.name);
         }
         self.mode == ChannelMode::Confirm
     }

@@ -39,7 +39,10 @@ impl Channel {
         let Some(queue) = self.node.queue(queue).filter(decides) else {
             return Vec::new();
         };
-        self.holder.deliveries.lock().touch(&self.node, queue.id);
+        self.holder
+            .deliveries
+            .lock()
+            .touch(queue.id, |id| self.node.has_queue(id));
         let entries: Vec<EntryId> = entries.iter().copied().map(EntryId).collect();
         let held = queue.hold_chosen(&self.node, &self.holder, &entries);
         held.into_iter().map(|id| id.0).collect()

@@ -8,10 +8,9 @@ use broker_core::queue::{DiscardCause, ReturnCause, Settlement};
 use smallvec::SmallVec;
 
 use super::Channel;
-use crate::base::offload;
 use crate::client::channel_state::Deliveries;
 use crate::log::LOCAL_LANE;
-use crate::queue::{After, Lane};
+use crate::queue::Lane;
 use crate::stats::traffic::QueueTraffic;
 
 impl Channel {
@@ -80,7 +79,7 @@ impl Channel {
     ) -> Result<(), Refusal> {
         self.resolved.clear();
         let keep = |deliveries: &mut Deliveries, taken: &[_]| match how {
-            _ if self.node.replication.is_none() => {}
+            _ if !self.node.is_clustered() => {}
             _ if self.mode == ChannelMode::Tx => deliveries.uncommitted.extend_from_slice(taken),
             // What is given back is anybody's, whoever leads.
             Settlement::Requeue(_) => {}
@@ -100,7 +99,7 @@ impl Channel {
     /// Late settlements are rare: each costs its queue's lock.
     fn count_late(&self) {
         let late = self.resolved.late();
-        self.node.counters.settled_late(late.len() as u64);
+        self.node.stats.counters.settled_late(late.len() as u64);
         for of_queue in late.chunk_by(|one, other| one == other) {
             if let Some(queue) = self.node.queue(of_queue[0]) {
                 let count = of_queue.len() as u64;
@@ -138,23 +137,19 @@ impl Channel {
                 self.holder.deliveries.lock().taken.add(queue.id, acked);
             }
             self.has_settled_locally |=
-                queue.lane == Lane::Group(LOCAL_LANE) && self.node.replication.is_some();
+                queue.lane == Lane::Group(LOCAL_LANE) && self.node.is_clustered();
             let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
-            let mut after = After::default();
-            let sending = self.node.keep_settled(&queue, &entries, run[0].2);
-            if let Some(sending) = &sending {
-                self.last_settles.note(sending);
-            }
-            offload::in_place(entries.len() as u64, || {
-                let is_sent =
-                    queue.settle(&self.node, self.holder.id, &entries, run[0].2, &mut after);
-                self.node.settled_is_sent(sending.filter(|_| is_sent));
-                self.node.carry_out(&queue, after);
-            });
+            self.node.settle_deliveries(
+                &queue,
+                self.holder.id,
+                &entries,
+                run[0].2,
+                &mut self.last_settles,
+            );
         }
         self.settles = settles;
         self.settles.clear();
-        if self.node.replication.is_some() {
+        if self.node.is_clustered() {
             self.holder.deliveries.lock().left();
         }
         self.node.room_in_hand(&self.holder);

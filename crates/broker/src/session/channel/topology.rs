@@ -16,7 +16,7 @@ use cluster::NodeId;
 use super::Channel;
 use crate::base::generated_name;
 use crate::engine::direct_reply::ReplyName;
-use crate::queue::{Lane, Queue};
+use crate::queue::Queue;
 use crate::session::control_exchange::Door;
 
 /// `exchange.declare`.
@@ -538,7 +538,7 @@ impl Channel {
         }
         let queue = self.live(&*self.open_queue(&queue)?)?;
         let purged = self.node.purge(&queue).await?;
-        if let Lane::Group(group) = queue.lane {
+        if let Some(group) = queue.lane.group() {
             self.node
                 .groups
                 .barrier(group, &self.node.pressure, &self.holder);

@@ -3,7 +3,6 @@
 //! Messages stay in memory until all transactions of the node together exceed their share of it,
 //! and go to a file from then on. Their bookkeeping cannot leave memory, and may take a second share.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::Refusal;
@@ -11,8 +10,8 @@ use bytes::Bytes;
 
 use crate::base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_EXEMPT_BYTES};
 use crate::client::spill::{SpillFile, Spot};
-use crate::engine::Node;
 use crate::session::incoming_body::unbuffered;
+use crate::session::node::Node;
 
 /// Where the property block and the body of an uncommitted publish are, one after the other.
 pub(crate) enum UncommittedBytes {
@@ -22,14 +21,14 @@ pub(crate) enum UncommittedBytes {
 
 /// What one transaction holds. Dropping it gives everything back.
 pub(crate) struct UncommittedStore {
-    node: Arc<Node>,
+    node: Node,
     file: SpillFile,
     message_bytes: u64,
     memory_bytes: u64,
 }
 
 impl UncommittedStore {
-    pub(crate) fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(node: Node) -> Self {
         Self {
             node,
             file: SpillFile::default(),
@@ -94,7 +93,7 @@ impl UncommittedStore {
             let what = "disk space for the open transactions of this node (bytes)";
             return Err(full(what, limit));
         }
-        let spot = self.file.write(&self.node.options.data_dir, &parts);
+        let spot = self.file.write(&self.node.data_dir, &parts);
         let spot = spot.map_err(unbuffered)?;
         on_disk.fetch_add(bytes, Ordering::Relaxed);
         Ok(spot)

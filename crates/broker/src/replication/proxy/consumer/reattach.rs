@@ -9,8 +9,9 @@ use storage::StreamId;
 
 use super::Attachment;
 use crate::client::channel_state::Holder;
-use crate::engine::Node;
+use crate::format::ids::stream_of;
 use crate::queue::{After, Lane, Queue};
+use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::{CallError, Place};
 
@@ -18,15 +19,11 @@ use crate::replication::rpc::{CallError, Place};
 /// within this time.
 const ADRIFT_MAX: Duration = Duration::from_secs(8);
 
-impl Node {
+impl Replication {
     /// Consumers that were attached to the node's queues of the group are nowhere.
     pub(crate) fn unsettle_group(&self, stream: StreamId, node: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        for mut own in replication.attachments.iter_mut() {
-            let of_group = matches!(own.queue.lane,
-                Lane::Group(group) if crate::format::ids::stream_of(group) == stream);
+        for mut own in self.attachments.iter_mut() {
+            let of_group = own.queue.lane.group().map(stream_of) == Some(stream);
             if of_group {
                 own.unsettle(node);
             }
@@ -35,11 +32,8 @@ impl Node {
 
     /// This node leads the group no more, if only for a moment: it has let go of all consumers.
     pub(crate) fn renew_group(&self, stream: StreamId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         for node in self.other_nodes() {
-            let message = match replication.links.has(node, Skill::Joining) {
+            let message = match self.links.has(node, Skill::Joining) {
                 true => Wire::RenewGroup { stream: stream.0 },
                 // One of the release before knows only all of them together.
                 false => Wire::Renew,
@@ -50,26 +44,23 @@ impl Node {
 
     /// Attaches again what is not where its queue is led, and sends what could not be sent.
     pub(crate) fn tend_attachments(self: &Arc<Self>) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let astray: Vec<ConsumerId> = replication
+        let astray: Vec<ConsumerId> = self
             .attachments
             .iter()
             .filter(|own| !own.moving)
             .filter(|own| match self.place(&own.queue) {
-                Place::Here => own.at != Some(replication.me()),
+                Place::Here => own.at != Some(self.me()),
                 Place::At(node) => own.at != Some(node),
                 Place::Nowhere => false,
             })
             .map(|own| *own.key())
             .collect();
         for consumer in astray {
-            if let Some(mut own) = replication.attachments.get_mut(&consumer) {
+            if let Some(mut own) = self.attachments.get_mut(&consumer) {
                 own.moving = true;
             }
-            let node = self.clone();
-            tokio::spawn(async move { node.move_attachment(consumer).await });
+            let this = self.clone();
+            tokio::spawn(async move { this.move_attachment(consumer).await });
         }
         self.cancel_adrift();
         self.send_unsent();
@@ -85,10 +76,7 @@ impl Node {
                 .is_some_and(|since| since.elapsed() > ADRIFT_MAX);
             waited && lives_elsewhere && self.is_gone(NodeId(own.queue.home.0))
         };
-        let attachments = self
-            .replication
-            .iter()
-            .flat_map(|own| own.attachments.iter());
+        let attachments = self.attachments.iter();
         let lost = attachments.filter(|own| is_lost(own)).map(|own| *own.key());
         for consumer in Vec::from_iter(lost) {
             self.cancelled(consumer);
@@ -96,10 +84,7 @@ impl Node {
     }
 
     async fn move_attachment(&self, id: ConsumerId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        let Some((holder, queue, mut consumer)) = replication.attachments.get(&id).map(|own| {
+        let Some((holder, queue, mut consumer)) = self.attachments.get(&id).map(|own| {
             let mut consumer = own.consumer.clone();
             consumer.paused = own.paused;
             (own.holder.clone(), own.queue.clone(), consumer)
@@ -114,7 +99,7 @@ impl Node {
                 .map(|own| own.entry)
                 .collect()
         };
-        held.extend(replication.unsent.of(queue.id, holder.id));
+        held.extend(self.unsent.of(queue.id, holder.id));
         // Silent until the answer is here, for what comes before it does not count.
         let silent = Consumer {
             paused: consumer.paused | Pause::WINDOW,
@@ -136,7 +121,7 @@ impl Node {
                     self.cancelled(id);
                 }
                 self.correct_pause_here(&queue, id, paused);
-                Some(replication.me())
+                Some(self.me())
             }
             Err(CallError::Fault(_)) => {
                 self.cancelled(id);
@@ -144,10 +129,10 @@ impl Node {
             }
             Err(CallError::Refused(_)) => None,
         };
-        let is_wanted = match replication.attachments.get_mut(&id) {
+        let is_wanted = match self.attachments.get_mut(&id) {
             Some(mut own) => {
                 own.arrive(at);
-                if let Some(at) = own.at.filter(|at| *at != replication.me()) {
+                if let Some(at) = own.at.filter(|at| *at != self.me()) {
                     self.correct_pause(at, &own, silent.paused);
                 }
                 true
@@ -182,7 +167,7 @@ impl Node {
         // A full outbox pauses it again by itself.
         queue.pause(consumer, further.without(Pause::WINDOW));
         if !lifted.is_none() {
-            queue.resume(self, consumer, lifted);
+            self.resume(queue, consumer, lifted);
         }
     }
 
@@ -194,14 +179,11 @@ impl Node {
         consumer: ConsumerId,
         at: Option<NodeId>,
     ) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
         match at {
-            Some(at) if at != replication.me() => self.say_cancel(at, queue, consumer),
+            Some(at) if at != self.me() => self.say_cancel(at, queue, consumer),
             Some(_) => {
                 let mut after = After::default();
-                queue.remove_consumer(self, consumer, &mut after);
+                self.remove_consumer(queue, consumer, &mut after);
                 self.carry_out(queue, after);
             }
             None => {}
@@ -211,11 +193,8 @@ impl Node {
 
     /// Attachments at this node are void: the link broke, or its leader changed.
     pub(crate) fn unsettle(&self, node: NodeId) {
-        let Some(replication) = &self.replication else {
-            return;
-        };
-        replication.calls.give_up(node);
-        for mut own in replication.attachments.iter_mut() {
+        self.calls.give_up(node);
+        for mut own in self.attachments.iter_mut() {
             own.unsettle(node);
         }
     }

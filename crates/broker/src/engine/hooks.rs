@@ -1,0 +1,95 @@
+//! The calls that the engine makes to the rest of its cluster.
+
+use std::sync::{Arc, Weak};
+
+use broker_core::metadata::{ConnectionId, QueueId};
+use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause, Settlement};
+use cluster::{NodeId, ReplicaGroup};
+use smallvec::SmallVec;
+use storage::ReplayedRecord;
+
+use crate::client::channel_state::Holder;
+use crate::format::batch::NewMessage;
+use crate::log::completion::Origin;
+use crate::queue::Queue;
+use crate::queue::peer_events::PeerEvents;
+use crate::queue::remote_wait_list::{Grant, Report};
+
+/// Connects an engine to its cluster.
+pub(crate) struct ClusterLink {
+    /// This node's number.
+    pub(crate) node: u64,
+    pub(crate) hooks: Weak<dyn ClusterHooks>,
+    pub(crate) peers: Weak<dyn PeerEvents>,
+}
+
+/// What the engine needs from its cluster. A standalone node has no implementation.
+///
+/// Unlike [`PeerEvents`], these methods are called without a queue's lock.
+pub(crate) trait ClusterHooks: Send + Sync {
+    /// Forwards settlements to the queue's leader. Returns false if they are kept for later.
+    fn settle_away(
+        &self,
+        queue: &Queue,
+        holder: HolderId,
+        entries: &[EntryId],
+        how: Settlement,
+    ) -> bool;
+
+    /// Records why a consumer is paused, so that the reason survives a change of leader.
+    fn note_pause(&self, consumer: ConsumerId, why: Pause, paused: bool);
+
+    /// Pauses a consumer at the queue's leader.
+    fn pause_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
+
+    /// Resumes a consumer at the queue's leader.
+    fn resume_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
+
+    /// Pauses all consumers that a connection has at queues of other nodes.
+    fn silence_away(&self, connection: ConnectionId);
+
+    /// Forgets the consumers that a closing channel has at a queue.
+    fn forget_channel(&self, queue: &Queue, holder: HolderId);
+
+    /// Tells the queue's leader that a channel has ended.
+    fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause);
+
+    /// Cancels this node's consumers of a deleted queue.
+    fn cancel_attached(&self, queue: QueueId);
+
+    /// Returns the consumers of a channel, wherever their queues are led.
+    fn attached_consumers(&self, holder: &Holder) -> SmallVec<[ConsumerId; 4]>;
+
+    /// Returns the other node that shares out the queue's capacity, if there is one.
+    fn capacity_leader(&self, queue: &Queue) -> Option<NodeId>;
+
+    /// Reports this node's blocked channels to the queue's leader.
+    fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<Report>);
+
+    /// Sends grants of capacity, each given with the number of its node.
+    fn spread_grants(&self, queue: &Queue, grants: Vec<(u64, Grant)>);
+
+    /// Whether the number is that of another node with a link to this one.
+    fn is_linked_peer(&self, node: NodeId) -> bool;
+
+    /// Sends a direct reply to the node of its requester.
+    fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>);
+
+    /// Returns a group that forwards its batches to the classic queues of another node.
+    fn away_lane(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Origin>>;
+
+    /// Restores what arrived for a queue before its declaration, and publishes the queue.
+    fn publish_declared(&self, queue: &Arc<Queue>);
+
+    /// Keeps a batch whose queue is not declared yet. Returns the queue if it was declared meanwhile.
+    fn early(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>>;
+
+    /// Takes over the list of nodes from the metadata.
+    fn refresh_nodes(&self);
+
+    /// Whether every node reads the formats of this release.
+    fn is_upgraded(&self) -> bool;
+
+    /// Whether this node knows every metadata change that was answered anywhere.
+    fn is_up_to_date(&self) -> bool;
+}

@@ -1,0 +1,55 @@
+//! Proposes metadata changes and waits for their outcome.
+
+use broker_core::metadata::{MetadataChange, Outcome};
+use broker_core::{Refusal, UserName};
+use tokio::sync::oneshot;
+
+use super::Engine;
+use crate::metadata::Answered;
+
+impl Engine {
+    /// Proposes a change of the broker's own. The answer comes when it is durable and applied.
+    pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<Answered> {
+        self.propose_as(change, None)
+    }
+
+    fn propose_as(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> oneshot::Receiver<Answered> {
+        let is_up_to_date = || {
+            self.cluster()
+                .is_some_and(|cluster| cluster.is_up_to_date())
+        };
+        self.metadata
+            .propose(change, author, || self.all_nodes_upgraded(), is_up_to_date)
+    }
+
+    /// Proposes a change and waits until this node has applied it. Returns its log index and outcome.
+    pub(crate) async fn commit(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<(u64, Outcome), Refusal> {
+        let answered = self.propose_as(change, author).await;
+        let (index, outcome) = answered.map_err(|_| self.failure.refusal())?;
+        Ok((index, outcome?))
+    }
+
+    /// Checks and commits a change on a standalone node.
+    pub(crate) async fn apply_standalone(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<Outcome, Refusal> {
+        self.metadata.check_patterns(change).await?;
+        // Groups spread the work of leading over nodes. Without others they would only cost a copy of a
+        // message for each group that it is routed to.
+        let placed = self.placed(change, |wanted| (1, wanted.group));
+        let (_, outcome) = self
+            .commit(placed.as_ref().unwrap_or(change), author)
+            .await?;
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,145 @@
+//! Runs operations on a queue, with the work that the queue defers. Operations of consumers are
+//! forwarded if another node leads the queue.
+
+use std::sync::Arc;
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause, Settlement};
+use broker_core::settings::QueueSettings;
+
+use super::Engine;
+use crate::base::{clock, offload};
+use crate::client::connection_state::SessionShared;
+use crate::queue::{After, Queue};
+use crate::stats::incidents::HeldBecause;
+
+impl Engine {
+    /// Ends deliveries of a channel of this node. Returns false if that has to wait for a leader.
+    pub(crate) fn settle(
+        &self,
+        queue: &Arc<Queue>,
+        holder: HolderId,
+        entries: &[EntryId],
+        how: Settlement,
+        after: &mut After,
+    ) -> bool {
+        // During a resync the machine may not know yet who holds them.
+        if self.is_away(queue) || self.calls_roll(queue.lane) {
+            return self
+                .cluster()
+                .is_some_and(|cluster| cluster.settle_away(queue, holder, entries, how));
+        }
+        queue.settle_here(self, holder, entries, how, after);
+        true
+    }
+
+    /// Pauses a consumer, wherever its queue is led.
+    pub(crate) fn pause(&self, queue: &Queue, consumer: ConsumerId, pause: Pause) {
+        if let Some(cluster) = self.cluster() {
+            cluster.note_pause(consumer, pause, true);
+            if self.is_away(queue) {
+                return cluster.pause_away(queue, consumer, pause);
+            }
+        }
+        queue.pause(consumer, pause);
+    }
+
+    /// Lifts one reason for a consumer's pause, wherever its queue is led.
+    pub(crate) fn resume(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
+        if let Some(cluster) = self.cluster() {
+            cluster.note_pause(consumer, pause, false);
+            if self.is_away(queue) {
+                return cluster.resume_away(queue, consumer, pause);
+            }
+        }
+        self.with_queue(queue, |after| queue.resume(self, consumer, pause, after));
+    }
+
+    /// As [`Engine::resume`]. The consumers of a deleted queue have been cancelled.
+    pub(super) fn resume_by_id(&self, queue: QueueId, consumer: ConsumerId, pause: Pause) {
+        if let Some(queue) = self.queue(queue) {
+            self.resume(&queue, consumer, pause);
+        }
+    }
+
+    /// Resumes the consumers that wait for space in a connection's outbox.
+    pub(crate) fn resume_waiting(&self, session: &SessionShared) {
+        session.resume_waiting(|queue, consumer, pause| self.resume_by_id(queue, consumer, pause));
+    }
+
+    /// Removes a consumer, wherever its queue is led.
+    pub(crate) fn remove_consumer(
+        &self,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+        after: &mut After,
+    ) {
+        if let Some(peers) = self.peers() {
+            peers.remove_attachment(queue, consumer);
+        }
+        if !self.is_away(queue) {
+            queue.remove_consumer(self, consumer, after);
+        }
+    }
+
+    /// Removes a channel's consumers from a queue and requeues its deliveries, wherever the queue is led.
+    pub(crate) fn detach_from(
+        &self,
+        queue: &Arc<Queue>,
+        holder: HolderId,
+        cause: ReturnCause,
+        after: &mut After,
+    ) {
+        if let Some(cluster) = self.cluster() {
+            cluster.forget_channel(queue, holder);
+            if self.is_away(queue) {
+                return cluster.detach_away(queue, holder, cause);
+            }
+        }
+        queue.detach(self, holder, cause, after);
+    }
+
+    /// Removes the ready messages of a queue that this node leads. Returns how many.
+    pub(crate) fn purge_here(&self, queue: &Arc<Queue>) -> u64 {
+        offload::in_place(queue.counts().messages(), || {
+            self.with_queue(queue, |after| queue.purge(self, after))
+        })
+    }
+
+    /// Applies new settings to a queue.
+    pub(crate) fn reconfigure(&self, queue: &Arc<Queue>, settings: &QueueSettings) {
+        queue.gate.reconfigure(self, queue, settings);
+        if let Some(peers) = self.peers() {
+            peers.note_limits(queue);
+        }
+        // On a follower too: it stamps messages by them, and may come to lead.
+        queue.set_rules(settings);
+        self.with_queue(queue, |after| queue.enforce_rules(self, after));
+        self.release_parked(queue);
+    }
+
+    /// Runs [`Queue::awake`].
+    pub(crate) fn awake(&self, queue: &Arc<Queue>) {
+        self.with_queue(queue, |after| queue.awake(self, after));
+    }
+
+    /// Runs [`Queue::dead_lettered`].
+    pub(super) fn dead_lettered(
+        &self,
+        queue: &Arc<Queue>,
+        entry: EntryId,
+        outcome: Result<(), HeldBecause>,
+    ) {
+        self.with_queue(queue, |after| {
+            queue.dead_lettered(self, entry, outcome, after)
+        });
+    }
+
+    /// Updates the memory accounting and the admission control of a queue whose contents were changed
+    /// by another node's decisions, and releases the parked messages that fit now.
+    pub(crate) fn refresh_size(&self, queue: &Arc<Queue>) {
+        if queue.with_state(|state| queue.tell_size(self, clock::now(), state)) {
+            self.release_parked(queue);
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Moves parked messages into their queues when there is capacity, and rejects those that have waited
+//! too long.
+
+use std::sync::Arc;
+
+use broker_core::channel::Verdict;
+use broker_core::{Millis, Timestamp};
+
+use super::route::Route;
+use super::transient::InlineTurn;
+use super::{Engine, complete};
+use crate::format::batch::Blob;
+use crate::log::completion::Origin;
+use crate::queue::Queue;
+use crate::queue::admission::Released;
+use crate::queue::parked::Parked;
+use crate::stats::flow::count;
+use crate::stats::incidents::IncidentKind;
+
+impl Engine {
+    /// Enqueues the parked messages that fit now, and unblocks the channels that the queue no longer holds.
+    pub(crate) fn release_parked(&self, queue: &Arc<Queue>) {
+        let cluster = self.cluster();
+        let leader = cluster
+            .as_ref()
+            .and_then(|cluster| cluster.capacity_leader(queue));
+        loop {
+            let Released {
+                messages,
+                grants,
+                reports,
+            } = queue.gate.next_batch(self, queue, leader.is_some());
+            let is_last = messages.is_empty() && grants.is_empty();
+            if let Some(cluster) = &cluster {
+                cluster.spread_grants(queue, grants);
+                if let Some(leader) = leader.filter(|_| !reports.is_empty()) {
+                    cluster.send_reports(queue.id, leader, reports);
+                }
+            }
+            if !messages.is_empty() {
+                self.publish_parked(queue, messages);
+                queue.gate.end_batch();
+            }
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    fn publish_parked(&self, queue: &Arc<Queue>, batch: Vec<Parked>) {
+        let ttl_ms = queue.gate.message_ttl_ms();
+        let route = Arc::new(Route::of(std::iter::once(queue.clone())));
+        let mut turn = InlineTurn::default();
+        for parked in batch {
+            let bytes = parked.message.blob();
+            let Some(blob) = bytes.as_deref().and_then(Blob::parse) else {
+                tell_parked(self, vec![parked], Verdict::Rejected);
+                continue;
+            };
+            let message = blob.again();
+            let mut meta = parked.message.meta;
+            // The time that it waited counts towards the queue's own time to live.
+            let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
+            meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
+            parked.origin.departs();
+            let mut origin = Some(parked.origin);
+            route.send(self, &meta, &message, &mut turn, || {
+                origin.take().unwrap_or(Origin::Nobody)
+            });
+        }
+        turn.end(self);
+    }
+
+    /// Rejects the messages that have waited too long for a queue. Returns whether the queue needs
+    /// another check.
+    pub(super) fn expire_parked(&self, queue: &Queue, now: Timestamp) -> bool {
+        let expired = queue.gate.patrol(self, queue, now);
+        if !expired.messages.is_empty() {
+            let messages = expired.messages.len() as u64;
+            count(&self.flow.tally.timed_out, messages);
+            self.incident(queue, IncidentKind::WaitedTooLong { messages });
+            tell_parked(self, expired.messages, Verdict::Rejected);
+        }
+        for holder in expired
+            .channels
+            .iter()
+            .filter(|holder| holder.publishes_plainly())
+        {
+            holder.close_for(&self.flow, &queue.vhost, &queue.name);
+        }
+        expired.needs_another_check
+    }
+}
+
+/// Tells the publishers of messages that never left.
+pub(crate) fn tell_parked(engine: &Engine, parked: Vec<Parked>, verdict: Verdict) {
+    let origins: Vec<Origin> = parked.into_iter().map(|parked| parked.origin).collect();
+    for origin in &origins {
+        origin.departs();
+    }
+    complete::tell(engine, &origins, |_| verdict);
+}

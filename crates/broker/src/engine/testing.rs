@@ -1,0 +1,48 @@
+//! Fixtures for the unit tests of this module and of those above it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use amqp::Table;
+use broker_core::flow::Levers;
+use broker_core::metadata::{Defaults, NodeId, QueueId, QueueRecord};
+use broker_core::settings::QueueKind;
+use broker_core::{QueueName, VhostName};
+use storage::Storage;
+
+use super::{Engine, EngineOptions};
+use crate::client::flow::FlowOptions;
+
+/// Returns a standalone engine on an empty directory. Its journal is not started.
+pub(crate) fn engine(dir: &Path) -> Arc<Engine> {
+    let (storage, _) =
+        Storage::open(dir, storage::Options::default()).expect("an empty directory opens");
+    let options = EngineOptions {
+        name: String::new(),
+        data_dir: dir.to_owned(),
+        group_count: 1,
+        defaults: Defaults::default(),
+        flow: FlowOptions::default(),
+        levers: Levers::default(),
+    };
+    Engine::new(options, storage, None)
+}
+
+pub(crate) fn transient_queue() -> QueueRecord {
+    QueueRecord {
+        id: QueueId(7),
+        vhost: VhostName::new("/"),
+        name: QueueName::new("q"),
+        kind: QueueKind::Classic,
+        durable: false,
+        exclusive_owner: None,
+        declared_by: None,
+        auto_delete: false,
+        arguments: Table::default(),
+        group: 0,
+        home: NodeId(0),
+        policy: None,
+        operator_policy: None,
+        settings: Arc::default(),
+    }
+}

@@ -1,0 +1,71 @@
+//! Whether this node leads each replicated group, and whether the group's queues may deliver.
+//!
+//! A leader delivers only after its resync has ended, and only while a majority has recently confirmed
+//! its leadership. Otherwise the group is *fenced*. A standalone node has no replicated groups.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+/// This node's part in one replicated group.
+pub(crate) trait Leadership: Send + Sync {
+    /// Whether this node leads the group.
+    fn is_leading(&self) -> bool;
+
+    /// Whether this node leads and a majority has recently confirmed that. The answer must not be
+    /// cached, because it has to expire while the process is paused.
+    fn has_quorum_lease(&self) -> bool;
+
+    /// Whether this node has yet to learn which messages the clients of the cluster hold.
+    fn is_resyncing(&self) -> bool;
+}
+
+/// The replicated groups by their numbers, which start at 1.
+#[derive(Default)]
+pub(crate) struct Leaders {
+    groups: OnceLock<Vec<Arc<dyn Leadership>>>,
+    /// Groups in which a queue found no lease, and that nothing else will run again.
+    fenced: Mutex<BTreeSet<u32>>,
+}
+
+impl Leaders {
+    /// Installs the groups. Until then this node leads none of them.
+    pub(crate) fn open(&self, groups: Vec<Arc<dyn Leadership>>) {
+        let opened = self.groups.set(groups);
+        debug_assert!(opened.is_ok(), "the groups are opened once");
+    }
+
+    fn group(&self, number: u32) -> Option<&dyn Leadership> {
+        Some(&**self.groups.get()?.get(number.checked_sub(1)? as usize)?)
+    }
+
+    pub(crate) fn is_leading(&self, number: u32) -> bool {
+        self.group(number).is_some_and(Leadership::is_leading)
+    }
+
+    pub(crate) fn is_resyncing(&self, number: u32) -> bool {
+        self.group(number).is_some_and(Leadership::is_resyncing)
+    }
+
+    /// Whether the group's queues must not deliver now. A group that lacks only its lease is
+    /// remembered for [`Leaders::take_fenced`].
+    pub(crate) fn is_fenced(&self, number: u32) -> bool {
+        let Some(group) = self.group(number) else {
+            return false;
+        };
+        if group.is_resyncing() {
+            return true;
+        }
+        let lacks_lease = !group.has_quorum_lease();
+        if lacks_lease {
+            self.fenced.lock().insert(number);
+        }
+        lacks_lease
+    }
+
+    /// Returns the groups that were found without a lease since the last call.
+    pub(crate) fn take_fenced(&self) -> BTreeSet<u32> {
+        std::mem::take(&mut *self.fenced.lock())
+    }
+}

@@ -1,0 +1,266 @@
+//! The parts of the node that a queue uses while it runs.
+//!
+//! Nothing here runs another queue or changes the metadata. A queue returns such work in
+//! [`After`](super::After), and `engine` does it once the lock is released.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use broker_core::Refusal;
+use broker_core::metadata::{ConnectionId, QueueId};
+use dashmap::DashMap;
+use parking_lot::Mutex;
+use rustc_hash::FxHashSet;
+use storage::{Location, Run, Storage, StoreId, Tier};
+use tokio::runtime::Handle;
+
+use super::dead_letter::LettersUnderWay;
+use super::peer_events::PeerEvents;
+use super::preload_progress::Warming;
+use super::timers::Timers;
+use super::{Lane, Queue};
+use crate::base::fatal::Failure;
+use crate::client::connection_state::SessionShared;
+use crate::client::flow::Flow;
+use crate::client::signals::Signal;
+use crate::client::trace::Firehose;
+use crate::client::unacked_quota::InHandLimits;
+use crate::format::message_ref::{Content, LoadedBlob};
+use crate::log::Groups;
+use crate::log::leadership::Leaders;
+use crate::resources::write_backlog::Pressure;
+use crate::stats::Stats;
+use crate::stats::incidents::{Incident, IncidentKind};
+
+/// Bytes read around a message that lies in a segment, for those that follow it.
+const READ_AHEAD_BYTES: usize = 256 << 10;
+
+/// The services that all queues share.
+pub(crate) struct QueueContext {
+    /// First, so that its threads have stopped before the rest is dropped.
+    pub(crate) storage: Storage,
+    pub(crate) groups: Groups,
+    pub(crate) leaders: Leaders,
+    pub(crate) queues: DashMap<QueueId, Arc<Queue>>,
+    pub(crate) sessions: DashMap<ConnectionId, Arc<SessionShared>>,
+    pub(crate) in_hand: InHandLimits,
+    pub(crate) pressure: Pressure,
+    pub(crate) flow: Flow,
+    pub(crate) timers: Arc<Timers>,
+    pub(crate) firehose: Firehose,
+    pub(crate) failure: Failure,
+    pub(crate) letters: LettersUnderWay,
+    pub(crate) stats: Stats,
+    /// Queues whose dead letters are held.
+    pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
+    pub(crate) warming: Warming,
+    pub(crate) data_dir: PathBuf,
+    /// Lets threads outside Tokio spawn tasks.
+    pub(super) runtime: Option<Handle>,
+    pub(super) weak_context: Weak<Self>,
+    is_starting: AtomicBool,
+    /// `None` on a standalone node. Weak, because the implementation owns this context.
+    peers: Option<Weak<dyn PeerEvents>>,
+}
+
+impl QueueContext {
+    pub(crate) fn new(
+        storage: Storage,
+        data_dir: PathBuf,
+        flow: Flow,
+        firehose: Firehose,
+        peers: Option<Weak<dyn PeerEvents>>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|weak_context| Self {
+            storage,
+            groups: Groups::default(),
+            leaders: Leaders::default(),
+            queues: DashMap::new(),
+            sessions: DashMap::new(),
+            in_hand: InHandLimits::default(),
+            pressure: Pressure::new(flow.options.memory_limit_bytes),
+            flow,
+            timers: Arc::default(),
+            firehose,
+            failure: Failure::default(),
+            letters: LettersUnderWay::default(),
+            stats: Stats::default(),
+            holding_dead_letters: Mutex::default(),
+            warming: Warming::default(),
+            data_dir,
+            runtime: Handle::try_current().ok(),
+            weak_context: weak_context.clone(),
+            is_starting: AtomicBool::new(peers.is_some()),
+            peers,
+        })
+    }
+
+    /// Whether the node is a member of a cluster.
+    #[inline]
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.peers.is_some()
+    }
+
+    /// The receiver of queue events for other nodes; `None` on a standalone node.
+    #[inline]
+    pub(crate) fn peers(&self) -> Option<Arc<dyn PeerEvents>> {
+        self.peers.as_ref()?.upgrade()
+    }
+
+    /// Whether a cluster member is still replaying its metadata log. The metadata are out of date
+    /// meanwhile (a dead letter would miss a binding that was made long ago), so no queue rule runs.
+    #[inline]
+    pub(crate) fn is_starting(&self) -> bool {
+        self.is_starting.load(Ordering::Acquire)
+    }
+
+    /// Records that the metadata log has been replayed.
+    pub(crate) fn finish_start(&self) {
+        self.is_starting.store(false, Ordering::Release);
+    }
+
+    /// Whether this node decides what happens in a queue of this lane.
+    #[inline]
+    pub(crate) fn leads(&self, lane: Lane) -> bool {
+        match lane {
+            Lane::Inline | Lane::Group(_) => true,
+            Lane::Replicated(group) => self.leaders.is_leading(group),
+            Lane::Away(_) => false,
+        }
+    }
+
+    /// Whether another node decides in the queue, or none.
+    #[inline]
+    pub(crate) fn is_away(&self, queue: &Queue) -> bool {
+        !self.leads(queue.lane)
+    }
+
+    /// Whether the deliveries of this lane wait for the resync that follows a change of leader.
+    #[inline]
+    pub(crate) fn calls_roll(&self, lane: Lane) -> bool {
+        matches!(lane, Lane::Replicated(group) if self.leaders.is_resyncing(group))
+    }
+
+    /// Whether nothing may leave the queues of this lane for now. They are run again when it may.
+    #[inline]
+    pub(crate) fn withholds(&self, lane: Lane) -> bool {
+        matches!(lane, Lane::Replicated(group) if self.leaders.is_fenced(group))
+    }
+
+    pub(crate) fn has_queue(&self, id: QueueId) -> bool {
+        self.queues.contains_key(&id)
+    }
+
+    pub(crate) fn queue(&self, id: QueueId) -> Option<Arc<Queue>> {
+        self.queues.get(&id).map(|queue| queue.value().clone())
+    }
+
+    /// The live queues, taken out of the map so that no shard stays locked.
+    pub(crate) fn all_queues(&self) -> Vec<Arc<Queue>> {
+        self.queues
+            .iter()
+            .map(|queue| queue.value().clone())
+            .collect()
+    }
+
+    /// Dead letters of a queue are held, or are not any more.
+    pub(crate) fn dead_letters_held(&self, queue: QueueId, held: bool) {
+        let mut holding = self.holding_dead_letters.lock();
+        match held {
+            true => holding.insert(queue),
+            false => holding.remove(&queue),
+        };
+    }
+
+    /// Something happened in a queue that an operator may want to look into.
+    pub(crate) fn incident(&self, queue: &Queue, kind: IncidentKind) {
+        let incident = Incident::new(&queue.vhost, &queue.name, kind);
+        self.stats.events.incident(&incident);
+        self.stats.incidents.happened(incident);
+    }
+
+    /// Storage has failed, or cannot be read: the node takes no more work.
+    pub(crate) fn fail(&self, why: &str) {
+        self.failure.fail(why);
+        self.close_sessions(self.failure.refusal(), |_| true);
+    }
+
+    /// Asks these connections to close.
+    pub(crate) fn close_sessions(&self, refusal: Refusal, which: impl Fn(&SessionShared) -> bool) {
+        for session in &self.sessions {
+            if which(session.value()) {
+                session.signals.send(Signal::CloseConnection {
+                    refusal: refusal.clone(),
+                });
+            }
+        }
+    }
+
+    /// Whether memory has room for a publisher's message to a queue that keeps so many bytes.
+    pub(crate) fn has_memory_for(&self, queue: &Queue, resident_bytes: u64, bytes: u64) -> bool {
+        let memory = &self.flow.memory;
+        let coming_bytes = bytes + self.pressure.staged_bytes();
+        let must_look = memory.must_look(bytes) || self.pressure.is_high();
+        !must_look || memory.takes(&queue.vhost, resident_bytes, coming_bytes)
+    }
+
+    /// Asks for all messages of a queue but the first `keep_bytes` of them to leave memory. Returns
+    /// at once, and may be called under the queue's lock; deliveries read them back a stretch at a
+    /// time.
+    pub(crate) fn page_out(&self, queue: &Queue, keep_bytes: u64) {
+        self.storage.page_out(queue.store(), keep_bytes);
+    }
+
+    /// Reads an item from its segment, with its neighbours for next time.
+    pub(crate) fn read_ahead(
+        &self,
+        store: StoreId,
+        tier: Tier,
+        location: &Location,
+        ahead: &mut Option<Run>,
+    ) -> Option<LoadedBlob> {
+        if let Some(bytes) = ahead.as_ref().and_then(|run| run.get(location)) {
+            return Some(LoadedBlob::read(bytes));
+        }
+        match self
+            .storage
+            .tier(tier)
+            .read_run(store, location, READ_AHEAD_BYTES)
+        {
+            Ok(run) => {
+                let bytes = run.get(location);
+                *ahead = Some(run);
+                bytes.map(LoadedBlob::read)
+            }
+            // Whoever asked tells of it, once for all.
+            Err(_) => None,
+        }
+    }
+
+    /// What the disk says of a message that could not be read.
+    pub(crate) fn why_unreadable(&self, store: StoreId, content: &Content) -> String {
+        let Some((tier, location)) = content.place() else {
+            return "the stored bytes are not a valid message".to_owned();
+        };
+        match self.storage.tier(tier).read(store, location) {
+            Ok(_) => "the read error was temporary; the message is readable again".to_owned(),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    /// Finds the bytes of a message outside of a dispatch.
+    pub(crate) fn load(&self, store: StoreId, content: &Content) -> Option<LoadedBlob> {
+        if let Content::Resident { batch, at, len } = content {
+            return Some(LoadedBlob::resident(batch, *at, *len));
+        }
+        let (tier, location) = content.place()?;
+        match self.storage.tier(tier).read(store, location) {
+            Ok(bytes) => Some(LoadedBlob::read(bytes)),
+            Err(error) => {
+                tracing::error!(%store, %error, "failed to read a message from its segment file");
+                None
+            }
+        }
+    }
+}

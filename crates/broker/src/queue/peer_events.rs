@@ -1,0 +1,27 @@
+//! The events of a queue that other nodes of a cluster need to know.
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::{ConsumerId, EntryId, TimedOut};
+
+use super::Queue;
+
+/// Receives those events. A standalone node has no implementation.
+///
+/// The methods are called for a batch or a consumer, never for each message. They may be called
+/// under a queue's lock, so they must not lock a queue.
+pub(crate) trait PeerEvents: Send + Sync {
+    /// The statistics of a queue have changed.
+    fn note_news(&self, queue: QueueId);
+
+    /// A queue is new, or its limits are.
+    fn note_limits(&self, queue: &Queue);
+
+    /// A consumer has left its queue.
+    fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId);
+
+    /// Deliveries have timed out. Called before they are delivered again.
+    fn tell_late(&self, queue: QueueId, late: &TimedOut);
+
+    /// Deliveries that need no ack have left a queue that this node leads.
+    fn taken_for_good(&self, queue: &Queue, entries: &[EntryId]);
+}

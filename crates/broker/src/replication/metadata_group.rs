@@ -1,0 +1,127 @@
+//! Metadata changes in a cluster: how a member proposes them, and the state machine that applies them.
+
+use std::sync::{Arc, Weak};
+
+use broker_core::arguments::{QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR};
+use broker_core::metadata::{MetadataChange, Outcome, QueueDeclaration};
+use broker_core::{Refusal, UserName};
+use bytes::Bytes;
+use cluster::{Abandoned, CommittedEntry, StateMachine};
+
+use super::Replication;
+use crate::engine::metadata_machine::MetadataMachine;
+use crate::format::ids::METADATA_STORE;
+use crate::metadata::{Waiting, askers};
+
+impl Replication {
+    /// Commits a change of the broker's own; see [`Replication::apply_as`].
+    pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
+        self.apply_as(change, None).await
+    }
+
+    /// Checks and commits a change that `author` asked for. When this returns, no node serves without it.
+    pub(crate) async fn apply_as(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<Outcome, Refusal> {
+        self.metadata.check_patterns(change).await?;
+        let renamed = self.with_renamed_locator(change);
+        let change = renamed.as_ref().unwrap_or(change);
+        let placed = self.placed(change, |wanted| self.groups_for(wanted));
+        let (index, outcome) = self
+            .commit(placed.as_ref().unwrap_or(change), author)
+            .await?;
+        self.is_known(index).await;
+        self.shaped(&outcome).await;
+        Ok(outcome)
+    }
+
+    /// The declaration of a new queue with `x-queue-master-locator` under its newer name, if some
+    /// node knows only that one.
+    pub(crate) fn with_renamed_locator(&self, change: &MetadataChange) -> Option<MetadataChange> {
+        let MetadataChange::DeclareQueue(wanted) = change else {
+            return None;
+        };
+        let locator = wanted.arguments.get(QUEUE_MASTER_LOCATOR)?;
+        if self.is_upgraded() {
+            return None;
+        }
+        let metadata = self.metadata.read();
+        let vhost = metadata.vhost(&wanted.vhost).ok()?;
+        if vhost.queue(wanted.queue.as_str()).is_some() || metadata.check(change).is_err() {
+            return None;
+        }
+        let mut arguments = wanted.arguments.clone();
+        arguments.remove(QUEUE_MASTER_LOCATOR);
+        if !arguments.contains_key(QUEUE_LEADER_LOCATOR) {
+            arguments.insert(QUEUE_LEADER_LOCATOR, locator.clone());
+        }
+        Some(MetadataChange::DeclareQueue(QueueDeclaration {
+            arguments,
+            ..wanted.clone()
+        }))
+    }
+}
+
+/// The state machine of the metadata group on a cluster member.
+pub(crate) struct ReplicatedMetadata {
+    local: MetadataMachine,
+    replication: Weak<Replication>,
+}
+
+impl ReplicatedMetadata {
+    pub(super) fn new(replication: &Replication) -> Self {
+        Self {
+            local: MetadataMachine::new(replication),
+            replication: replication.weak_self.clone(),
+        }
+    }
+
+    pub(super) fn replication(&self) -> Option<Arc<Replication>> {
+        self.replication.upgrade()
+    }
+}
+
+impl StateMachine for ReplicatedMetadata {
+    type Context = Waiting;
+
+    fn apply(&self, entry: CommittedEntry, waiting: Vec<Waiting>) -> Bytes {
+        let Some(replication) = self.replication() else {
+            return Bytes::new();
+        };
+        replication.index_metadata_entry(&entry);
+        // The checkpoint may be ahead of the log that is applied again.
+        if replication.metadata.covers(entry.index) {
+            return Bytes::new();
+        }
+        let reconfigures = replication.apply_metadata_entry(&entry, waiting);
+        if reconfigures {
+            save_now(&replication);
+        }
+        replication.tell_applied(askers(&entry.payload), &entry);
+        Bytes::new()
+    }
+
+    fn fail(&self, why: &str) {
+        self.local.fail(why);
+    }
+
+    fn abandon(&self, payload: Bytes, waiting: Vec<Waiting>, why: Abandoned) {
+        self.local.abandon(payload, waiting, why);
+    }
+}
+
+/// After a start a replicated log is applied again while the queues are at work. A limit or a time to live that was
+/// lifted long ago must not come over them once more.
+fn save_now(replication: &Replication) {
+    let mut blob = Vec::new();
+    if let Some(index) = replication.metadata.checkpoint(&mut blob)
+        && let Err(error) = replication
+            .storage
+            .checkpoints()
+            .put(&[(METADATA_STORE, index, &blob)])
+    {
+        replication.fail(&error.to_string());
+    }
+}

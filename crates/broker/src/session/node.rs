@@ -1,0 +1,144 @@
+//! The node as sessions and operators see it. Each method chooses between the engine alone and the
+//! cluster.
+
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
+
+use broker_core::metadata::{ConnectionId, MetadataChange, Outcome};
+use broker_core::{Refusal, UserName};
+use cluster::NodeId;
+use storage::Storage;
+
+use crate::engine::{Engine, EngineOptions};
+use crate::replication::Replication;
+use crate::replication::options::ClusterOptions;
+
+/// A running node. Cheap to clone.
+///
+/// It dereferences to its [`Engine`], so all that is the same with and without a cluster can be used
+/// directly.
+#[derive(Clone)]
+pub(crate) struct Node {
+    pub(crate) engine: Arc<Engine>,
+    /// The cluster, if the node is part of one.
+    pub(crate) replication: Option<Arc<Replication>>,
+}
+
+/// A reference to a [`Node`] that does not keep it alive.
+#[derive(Clone, Debug)]
+pub(crate) struct WeakNode {
+    engine: Weak<Engine>,
+    replication: Option<Weak<Replication>>,
+}
+
+impl WeakNode {
+    pub(crate) fn upgrade(&self) -> Option<Node> {
+        let replication = match &self.replication {
+            Some(replication) => Some(replication.upgrade()?),
+            None => None,
+        };
+        let engine = self.engine.upgrade()?;
+        Some(Node {
+            engine,
+            replication,
+        })
+    }
+}
+
+impl Deref for Node {
+    type Target = Engine;
+
+    #[inline(always)]
+    fn deref(&self) -> &Engine {
+        &self.engine
+    }
+}
+
+impl Node {
+    pub(crate) fn new(
+        options: EngineOptions,
+        cluster: Option<ClusterOptions>,
+        storage: Storage,
+    ) -> Self {
+        let Some(cluster) = cluster else {
+            return Self {
+                engine: Engine::new(options, storage, None),
+                replication: None,
+            };
+        };
+        let replication = Replication::new(cluster, options, storage);
+        Self {
+            engine: replication.engine.clone(),
+            replication: Some(replication),
+        }
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakNode {
+        WeakNode {
+            engine: Arc::downgrade(&self.engine),
+            replication: self.replication.as_ref().map(Arc::downgrade),
+        }
+    }
+
+    /// Changes the metadata. When this returns, no node of a majority serves without the change.
+    pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
+        self.apply_as(change, None).await
+    }
+
+    /// As [`Node::apply`], for a change that `author` asked for.
+    pub(crate) async fn apply_as(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<Outcome, Refusal> {
+        match &self.replication {
+            Some(replication) => replication.apply_as(change, author).await,
+            None => self.apply_standalone(change, author).await,
+        }
+    }
+
+    /// Deletes the exclusive queues of a connection that ends.
+    pub(super) async fn end_connection(&self, connection: ConnectionId) {
+        if let Err(refusal) = self
+            .apply(&MetadataChange::EndConnection { connection })
+            .await
+        {
+            tracing::warn!(connection = connection.0, %refusal, "failed to delete the exclusive queues of a closed connection");
+        }
+    }
+
+    /// The other nodes of the cluster.
+    pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
+        self.replication
+            .as_deref()
+            .map_or_else(Vec::new, Replication::other_nodes)
+    }
+
+    /// Whether it is another node of the cluster, and cannot be reached.
+    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+        self.replication
+            .as_ref()
+            .is_some_and(|replication| replication.is_gone(node))
+    }
+
+    /// Whether the node serves although it may have missed metadata changes.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::is_cut_off)
+    }
+
+    /// Whether what clients have asked by now must wait for [`Node::caught_up`].
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::is_catching_up)
+    }
+
+    /// Returns when the node is up to date or cut off.
+    pub(crate) async fn caught_up(&self) {
+        if let Some(replication) = &self.replication {
+            replication.caught_up().await;
+        }
+    }
+}
