@@ -1,6 +1,7 @@
 //! Passes the messages and link events of other nodes to their handlers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause};
@@ -8,8 +9,8 @@ use bytes::Bytes;
 use cluster::{Acquaintance, NodeId, Service};
 
 use super::Replication;
-use super::protocol::{self, Call, Wire};
-use crate::queue::After;
+use super::protocol::{self, Wire};
+use crate::queue::Queue;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
@@ -82,68 +83,22 @@ impl Replication {
         match message {
             Wire::Call {
                 number,
-                call: Call::Tell(question),
-                ..
-            } => self.enquired(from, number, question),
-            Wire::Call {
-                number,
-                call: Call::Backup { id, step },
-                ..
-            } => self.backup_step_for(from, number, id, step),
-            Wire::Call {
-                number,
                 queue,
                 call,
             } => self.called(from, number, queue, call),
-            Wire::Answered { number, answer } => {
-                self.calls.answered(number, answer);
-            }
-            Wire::Cancel { queue, consumer } => {
+            Wire::Answered { number, answer } => self.calls.answered(number, answer),
+            Wire::Cancel { queue, .. }
+            | Wire::Settle { queue, .. }
+            | Wire::Detach { queue, .. }
+            | Wire::Pause { queue, .. }
+            | Wire::Resume { queue, .. }
+            | Wire::Extend { queue, .. }
+            | Wire::Reason { queue, .. }
+            | Wire::Stay { queue }
+            | Wire::Blocked { queue, .. }
+            | Wire::InHand { queue, .. } => {
                 if let Some(queue) = self.led_queue(queue) {
-                    let mut after = After::default();
-                    self.remove_consumer(&queue, ConsumerId(consumer), &mut after);
-                    self.carry_out(&queue, after);
-                }
-            }
-            Wire::Settle {
-                queue,
-                holder,
-                entries,
-                how,
-            } => {
-                if let Some(queue) = self.led_queue(queue) {
-                    let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                    let mut after = After::default();
-                    let how = how.settlement();
-                    queue.settle_here(self, HolderId(holder), &entries, how, &mut after);
-                    self.carry_out(&queue, after);
-                }
-            }
-            Wire::Detach {
-                queue,
-                holder,
-                cause,
-            } => {
-                if let Some(queue) = self.led_queue(queue) {
-                    self.end_guest(&queue, HolderId(holder), cause.cause());
-                }
-            }
-            Wire::Pause {
-                queue,
-                consumer,
-                why,
-            } => {
-                if let Some(queue) = self.led_queue(queue) {
-                    queue.pause(ConsumerId(consumer), Pause::from_bits(why));
-                }
-            }
-            Wire::Resume {
-                queue,
-                consumer,
-                why,
-            } => {
-                if let Some(queue) = self.led_queue(queue) {
-                    self.resume_guest(&queue, ConsumerId(consumer), Pause::from_bits(why));
+                    self.hear_as_leader(from, &queue, message);
                 }
             }
             Wire::Deliver {
@@ -164,35 +119,7 @@ impl Replication {
                 holder,
                 entries,
             } => {
-                let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                self.withdrawn(QueueId(queue), HolderId(holder), &entries);
-            }
-            Wire::Extend {
-                queue,
-                holder,
-                entry,
-            } => {
-                if let Some(queue) = self.led_queue(queue) {
-                    self.with_queue(&queue, |after| {
-                        queue.extend(self, HolderId(holder), EntryId(entry), after)
-                    });
-                }
-            }
-            Wire::Reason {
-                queue,
-                holder,
-                entry,
-                reason,
-            } => {
-                if let Some(queue) = self.led_queue(queue) {
-                    queue.note_reason(HolderId(holder), EntryId(entry), &reason);
-                }
-            }
-            Wire::Stay { queue } => self.led_queue(queue).iter().for_each(|queue| queue.stay()),
-            Wire::Blocked { queue, reports } => {
-                if let Some(queue) = self.led_queue(queue) {
-                    self.on_blocked_channels(&queue, from.0, reports);
-                }
+                self.withdrawn(QueueId(queue), HolderId(holder), &entry_ids(entries));
             }
             Wire::Granted {
                 queue,
@@ -220,36 +147,17 @@ impl Replication {
                 entries,
                 how,
             } => {
-                let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                self.settled_before(QueueId(queue), &entries, how.settlement());
-            }
-            Wire::InHand {
-                queue,
-                holder,
-                channel,
-                entries,
-            } => {
-                if self.led_queue(queue).is_some() {
-                    let entries: Vec<EntryId> = entries.into_iter().map(EntryId).collect();
-                    let holder = (HolderId(holder), channel);
-                    self.guest_holds(from, QueueId(queue), holder, &entries);
-                }
+                self.settled_before(QueueId(queue), &entry_ids(entries), how.settlement());
             }
             Wire::Mark { group, mark } => self.mark_log(from, group, mark),
-            Wire::Marked { group, mark } => {
-                self.settled.logged(group, mark);
-            }
+            Wire::Marked { group, mark } => self.settled.logged(group, mark),
             Wire::Size {
                 queue,
                 messages,
                 bytes,
             } => self.heard_size(QueueId(queue), messages, bytes),
-            Wire::Figures(figures) => {
-                self.hearsay.hear(from, figures);
-            }
-            Wire::ExtendedFigures(figures) => {
-                self.hearsay.hear_extended(from, figures);
-            }
+            Wire::Figures(figures) => self.hearsay.hear(from, figures),
+            Wire::ExtendedFigures(figures) => self.hearsay.hear_extended(from, figures),
             Wire::Applied { index } => self.wait_no_more([from], index),
             Wire::Excused { index, nodes } => {
                 self.wait_no_more(nodes.into_iter().map(NodeId), index)
@@ -264,12 +172,66 @@ impl Replication {
                 self.replies.deliver_here(self, &name, &message.published())
             }
             Wire::Alarms { memory, disk } => self.heard_alarms(from, memory, disk),
-            Wire::Maintenance { is_drained } => {
-                self.heard_maintenance(from, is_drained);
+            Wire::Maintenance { is_drained } => self.heard_maintenance(from, is_drained),
+            Wire::Rebalance => self.balance_now(),
+        }
+    }
+
+    /// Handles a message about a queue that this node leads.
+    fn hear_as_leader(&self, from: NodeId, queue: &Arc<Queue>, message: Wire) {
+        match message {
+            Wire::Cancel { consumer, .. } => {
+                self.with_queue(queue, |after| {
+                    self.remove_consumer(queue, ConsumerId(consumer), after)
+                });
             }
-            Wire::Rebalance => {
-                self.balance_now();
+            Wire::Settle {
+                holder,
+                entries,
+                how,
+                ..
+            } => {
+                let (holder, entries) = (HolderId(holder), entry_ids(entries));
+                self.with_queue(queue, |after| {
+                    queue.settle_here(self, holder, &entries, how.settlement(), after)
+                });
             }
+            Wire::Detach { holder, cause, .. } => {
+                self.end_guest(queue, HolderId(holder), cause.cause())
+            }
+            Wire::Pause { consumer, why, .. } => {
+                queue.pause(ConsumerId(consumer), Pause::from_bits(why))
+            }
+            Wire::Resume { consumer, why, .. } => {
+                self.resume_guest(queue, ConsumerId(consumer), Pause::from_bits(why))
+            }
+            Wire::Extend { holder, entry, .. } => {
+                self.with_queue(queue, |after| {
+                    queue.extend(self, HolderId(holder), EntryId(entry), after)
+                });
+            }
+            Wire::Reason {
+                holder,
+                entry,
+                reason,
+                ..
+            } => {
+                queue.note_reason(HolderId(holder), EntryId(entry), &reason);
+            }
+            Wire::Stay { .. } => queue.stay(),
+            Wire::Blocked { reports, .. } => self.on_blocked_channels(queue, from.0, reports),
+            Wire::InHand {
+                holder,
+                channel,
+                entries,
+                ..
+            } => self.guest_holds(
+                from,
+                queue.id,
+                (HolderId(holder), channel),
+                &entry_ids(entries),
+            ),
+            other => debug_assert!(false, "not a message for a leader: {other:?}"),
         }
     }
 
@@ -279,4 +241,8 @@ impl Replication {
         self.answer_anew(node);
         self.ways_changed();
     }
+}
+
+fn entry_ids(entries: Vec<u64>) -> Vec<EntryId> {
+    entries.into_iter().map(EntryId).collect()
 }

@@ -203,13 +203,17 @@ impl Replication {
     }
 
     pub(in crate::replication) fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
-        if let Call::Purge = call
-            && let Some(queue) = self.led_queue(queue)
-        {
-            return self.purge_for(from, number, queue);
+        match call {
+            Call::Tell(question) => self.enquired(from, number, question),
+            Call::Backup { id, step } => self.backup_step_for(from, number, id, step),
+            Call::Purge if let Some(queue) = self.led_queue(queue) => {
+                self.purge_for(from, number, queue)
+            }
+            call => {
+                let answer = self.answer_call(from, queue, call);
+                self.say(from, &Wire::Answered { number, answer });
+            }
         }
-        let answer = self.answer_call(from, queue, call);
-        self.say(from, &Wire::Answered { number, answer });
     }
 
     /// All groups' heartbeats come over the same link: it must wait neither for a long purge nor for its commit.
