@@ -18,6 +18,7 @@ pub(crate) mod firehose;
 pub(crate) mod flow_monitor;
 pub(crate) mod hooks;
 mod maintenance;
+mod memory_monitor;
 mod metadata_events;
 pub(crate) mod metadata_machine;
 mod placement;

@@ -47,8 +47,9 @@ use self::gossip::{alarms, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
 use self::membership::{address_book, group_size, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
+use self::proxy::remote_channel::Guests;
 use self::proxy::settle::Unsent;
-use self::proxy::{publish, registry, server};
+use self::proxy::{publish, registry};
 use self::queue_group::ReplicatedGroup;
 use crate::engine::hooks::ClusterLink;
 use crate::engine::{Engine, EngineOptions};
@@ -82,7 +83,7 @@ pub(crate) struct Replication {
     demands: Mutex<(u64, group_size::Demands)>,
     aftermath: cleanup::Aftermath,
     unsent: Unsent,
-    inward: server::Guests,
+    inward: Guests,
     published: publish::Published,
     balance: rebalance::Balance,
     settled: settle_replay::Settled,
@@ -156,7 +157,7 @@ impl Replication {
             demands: Mutex::default(),
             aftermath: cleanup::Aftermath::default(),
             unsent: Unsent::default(),
-            inward: server::Guests::default(),
+            inward: Guests::default(),
             published: publish::Published::default(),
             balance: rebalance::Balance::default(),
             settled: settle_replay::Settled::default(),

@@ -7,5 +7,6 @@ mod json_file;
 mod maintenance;
 pub(crate) mod nodes;
 pub(crate) mod rebalance;
+mod reconcile;
 pub(crate) mod replicas;
 mod transfer;

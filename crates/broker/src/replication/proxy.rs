@@ -1,5 +1,5 @@
-//! Access to queues that another node leads. `server` runs on the leader; the other modules run
-//! mainly on the node of the client.
+//! Access to queues that another node leads. `server` and `remote_channel` run on the leader; the
+//! other modules run mainly on the node of the client.
 
 mod capacity;
 pub(crate) mod consumer;
@@ -7,5 +7,6 @@ mod direct_reply;
 pub(crate) mod publish;
 pub(crate) mod queue_ops;
 pub(crate) mod registry;
+pub(crate) mod remote_channel;
 pub(crate) mod server;
 pub(crate) mod settle;

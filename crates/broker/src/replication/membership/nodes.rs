@@ -11,10 +11,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
-use cluster::{Acquaintance, GroupStatus, MemberChange, NodeId, ReplicaGroup, Skill, TcpTransport};
+use cluster::{Acquaintance, NodeId, ReplicaGroup, Skill, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
-use super::group_size::spare;
+use super::reconcile::next_change;
 use crate::replication::{ClusterMember, Replication};
 
 /// How often a node looks whether something is to be done.
@@ -95,28 +95,6 @@ impl Nodes {
             false => Acquaintance::Stranger,
         }
     }
-}
-
-/// What the leader of a group should do about its members next.
-fn next_change(
-    status: &GroupStatus,
-    nodes: &[NodeId],
-    size: usize,
-    may_join: impl Fn(NodeId) -> bool,
-    load: impl Fn(NodeId) -> usize,
-) -> Option<MemberChange> {
-    let gone = status.members.iter().find(|node| !nodes.contains(node));
-    if let Some(gone) = gone.filter(|_| status.members.len() > 1) {
-        return Some(MemberChange::Remove(*gone));
-    }
-    if status.members.len() >= size.min(nodes.len()) {
-        return None;
-    }
-    let others = nodes.iter().copied();
-    others
-        .filter(|node| !status.members.contains(node) && may_join(*node))
-        .min_by_key(|node| (load(*node), node.0))
-        .map(MemberChange::Add)
 }
 
 /// Does what is due about nodes for as long as this one lives, from before it serves.
@@ -324,41 +302,6 @@ impl Replication {
         }
     }
 
-    /// What is due about the members of a replica group.
-    pub(super) fn next_change_of(&self, number: u32) -> Option<MemberChange> {
-        let status = self.group(number)?.status();
-        let demand = self.demands().get(&(number - 1)).copied();
-        let size = demand.map_or(self.size_for(None), |demand| demand.size);
-        let roster = self.metadata.read().roster().clone();
-        let may_join =
-            |other: NodeId| !self.is_gone(other) && roster.may_take_in(number, CoreNodeId(other.0));
-        let load = |other| {
-            self.groups()
-                .filter(|group| group.status().members.contains(&other))
-                .count()
-        };
-        next_change(&status, &self.nodes.numbers(), size, may_join, load).or_else(|| {
-            let is_spare = spare(self.group_count).contains(&(number - 1));
-            let has_surplus = size < self.size_for(None) && status.members.len() > size;
-            let home = demand
-                .filter(|_| is_spare && has_surplus && roster.may_let_go(number))?
-                .home;
-            let worth = |member: &NodeId| {
-                (
-                    *member == self.me() || self.serves(*member),
-                    *member == home,
-                    Some(*member) == status.leader,
-                )
-            };
-            status
-                .members
-                .iter()
-                .copied()
-                .min_by_key(worth)
-                .map(MemberChange::Remove)
-        })
-    }
-
     /// Whether every node runs a program that understands what is written down about this one. A program of
     /// before would leave it out, and know other nodes than the rest for ever. What was written down once,
     /// all understood.
@@ -384,22 +327,6 @@ impl Replication {
         };
         for (founder, address) in founders {
             self.let_in(founder, &address);
-        }
-    }
-
-    /// A leader that has to go hands over first; the next one does the rest.
-    fn change<C>(&self, what: &str, group: &dyn ReplicaGroup<C>, change: MemberChange) {
-        if change == MemberChange::Remove(self.me()) {
-            self.give_up(group);
-            return;
-        }
-        tracing::info!(
-            group = what,
-            ?change,
-            "changing the members of a replica group"
-        );
-        if let Err(error) = group.change_members(change) {
-            tracing::warn!(group = what, %error, "failed to change the members of a replica group");
         }
     }
 
@@ -443,48 +370,5 @@ impl Replication {
             }
             this.nodes.joining.lock().remove(&from);
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use cluster::Role;
-
-    use super::*;
-
-    fn led(members: &[u64]) -> GroupStatus {
-        GroupStatus {
-            role: Role::Leader,
-            leader: Some(NodeId(1)),
-            term: 1,
-            votes: true,
-            members: members.iter().copied().map(NodeId).collect(),
-            last_index: 9,
-            applied_index: 9,
-        }
-    }
-
-    fn change(members: &[u64], nodes: &[u64], size: usize) -> Option<MemberChange> {
-        let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
-        // Node 5 is away, node 2 has more to do than the others.
-        let load = |node: NodeId| usize::from(node.0 == 2);
-        next_change(&led(members), &nodes, size, |node| node.0 != 5, load)
-    }
-
-    #[test]
-    fn a_group_of_one_grows_with_the_cluster_by_who_has_least_to_do() {
-        let added = |node| Some(MemberChange::Add(NodeId(node)));
-        assert_eq!(change(&[1], &[1, 2, 3], 3), added(3));
-        assert_eq!(change(&[1, 3], &[1, 2, 3], 3), added(2));
-        assert_eq!(change(&[1, 2, 3], &[1, 2, 3, 4], 3), None);
-        assert_eq!(change(&[1], &[1, 5], 3), None);
-    }
-
-    #[test]
-    fn a_forgotten_node_leaves_its_groups_before_others_come() {
-        let removed = Some(MemberChange::Remove(NodeId(3)));
-        assert_eq!(change(&[1, 2, 3], &[1, 2, 4], 3), removed);
-        assert_eq!(change(&[1, 2, 3], &[1, 2, 4], 0), removed);
-        assert_eq!(change(&[1, 2], &[1, 2, 4], 0), None);
     }
 }

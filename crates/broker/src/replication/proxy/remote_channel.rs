@@ -1,0 +1,205 @@
+//! The channels of other nodes, as the queues that this node leads see them.
+//!
+//! Such a channel is a guest here: a holder whose outbox leads to its node. Deliveries carry the entry's
+//! number in place of a delivery tag, which the channel's own node gives.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Weak};
+
+use amqp::{Table, Value};
+use broker_core::flow::ClientFlow;
+use broker_core::metadata::{ConnectionId, QueueId};
+use broker_core::queue::{ConsumerId, HolderId, Pause, ReturnCause, TimedOut, TimeoutAction};
+use broker_core::{UserName, VhostName};
+use cluster::NodeId;
+use dashmap::DashMap;
+use rand::seq::SliceRandom;
+
+use crate::base::clock;
+use crate::client::channel_state::Holder;
+use crate::client::connection_state::{GUEST_MECHANISM, SessionOptions, SessionShared};
+use crate::client::outbox::{OUTBOX_MARK, Outbox, Outgoing};
+use crate::queue::{After, Queue};
+use crate::replication::Replication;
+use crate::replication::protocol::{Wire, WireMessage};
+
+/// Guests by the number of their channel.
+#[derive(Default)]
+pub(in crate::replication) struct Guests {
+    pub(in crate::replication) holders: DashMap<HolderId, (NodeId, Arc<Holder>)>,
+}
+
+/// The way from a queue to a channel of another node.
+struct GuestOutbox {
+    replication: Weak<Replication>,
+    to: NodeId,
+}
+
+impl Outbox for GuestOutbox {
+    fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
+        let Some(this) = self.replication.upgrade() else {
+            return 0;
+        };
+        for outgoing in out {
+            let message = match outgoing {
+                Outgoing::Deliver {
+                    consumer_tag,
+                    delivery_tag,
+                    redelivered,
+                    message,
+                } => consumer_tag.parse().ok().map(|consumer| Wire::Deliver {
+                    consumer,
+                    entry: *delivery_tag,
+                    redelivered: *redelivered,
+                    message: WireMessage::of(message),
+                }),
+                Outgoing::CancelConsumer { consumer_tag } => consumer_tag
+                    .parse()
+                    .ok()
+                    .map(|consumer| Wire::Cancelled { consumer }),
+                // Publishes of guests are answered on their own node.
+                Outgoing::Ack { .. }
+                | Outgoing::Nack { .. }
+                | Outgoing::Return { .. }
+                | Outgoing::ReturnFull { .. }
+                | Outgoing::CommitOk => None,
+            };
+            if let Some(message) = message
+                && !this.say(self.to, &message)
+            {
+                tracing::debug!(
+                    node = self.to.0,
+                    "failed to send a delivery to another node: the connection is down"
+                );
+            }
+        }
+        this.links.waiting_bytes(self.to)
+    }
+}
+
+impl Guests {
+    fn of(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        holder: HolderId,
+        channel: u16,
+    ) -> Arc<Holder> {
+        let make = || {
+            let mut capabilities = Table::new();
+            capabilities.insert("consumer_cancel_notify", Value::Bool(true));
+            let mut properties = Table::new();
+            properties.insert("capabilities", Value::Table(capabilities));
+            let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+            let options = SessionOptions {
+                user: UserName::new(""),
+                vhost: VhostName::new(""),
+                peer: nowhere,
+                local: nowhere,
+                client_properties: properties,
+                outbox: Arc::new(GuestOutbox {
+                    replication: replication.weak_self.clone(),
+                    to: from,
+                }),
+                channel_max: 0,
+                frame_max: 0,
+                heartbeat_s: 0,
+                mechanism: GUEST_MECHANISM.to_owned(),
+                tls: None,
+            };
+            let id = ConnectionId(holder.0);
+            // The node that has the client's socket pulls its levers.
+            let client = ClientFlow::default();
+            let memory = replication.flow.memory.connection();
+            let opened = clock::now().0;
+            let session = Arc::new(SessionShared::new(id, options, opened, client, memory));
+            let bounds = replication.flow.options.bounds;
+            (
+                from,
+                Arc::new(Holder::new(holder, channel, session, bounds)),
+            )
+        };
+        self.holders.entry(holder).or_insert_with(make).1.clone()
+    }
+
+    /// Guests whose link had no room, and has now.
+    pub(in crate::replication) fn resume(&self, replication: &Replication) {
+        let mut guests: Vec<_> = self
+            .holders
+            .iter()
+            .map(|guest| guest.value().clone())
+            .collect();
+        // The first may take all the room.
+        guests.shuffle(&mut rand::rng());
+        for (at, guest) in guests {
+            if replication.links.waiting_bytes(at) <= OUTBOX_MARK / 2 {
+                replication.resume_waiting(&guest.session);
+            }
+        }
+    }
+}
+
+impl Replication {
+    pub(in crate::replication) fn guest(
+        &self,
+        from: NodeId,
+        holder: u64,
+        channel: u16,
+    ) -> Arc<Holder> {
+        self.inward.of(self, from, HolderId(holder), channel)
+    }
+
+    /// Its node lets a consumer go on: it does when the link has room.
+    pub(in crate::replication) fn resume_guest(
+        &self,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+        why: Pause,
+    ) {
+        let guest = queue.with_state(|state| {
+            let guest = state
+                .clients
+                .holders
+                .get(&state.machine.holder_of(consumer)?)?;
+            state.machine.pause(consumer, guest.session.lack_of_room());
+            Some(guest.clone())
+        });
+        self.resume(queue, consumer, why);
+        if let Some(guest) = guest {
+            guest.session.wait_for_room(queue.id, consumer);
+            self.resume_waiting(&guest.session);
+        }
+    }
+
+    pub(in crate::replication) fn end_guest(
+        &self,
+        queue: &Arc<Queue>,
+        holder: HolderId,
+        cause: ReturnCause,
+    ) {
+        let mut after = After::default();
+        self.detach_from(queue, holder, cause, &mut after);
+        self.carry_out(queue, after);
+        // No other queue has it.
+        let guests = &self.inward.holders;
+        guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
+    }
+
+    /// If it was a guest that kept deliveries for too long, its own node takes them back or closes its channel. To be called
+    /// before they are delivered again.
+    pub(crate) fn tell_late(&self, queue: QueueId, late: &TimedOut) {
+        let Some(at) = self.inward.holders.get(&late.holder).map(|guest| guest.0) else {
+            return;
+        };
+        let (holder, timeout_ms) = (late.holder.0, late.timeout_ms);
+        let word = match late.action != TimeoutAction::CloseChannel && self.runs_errands(at) {
+            true => Wire::Withdrawn {
+                queue: queue.0,
+                holder,
+                entries: late.entries.iter().map(|entry| entry.0).collect(),
+            },
+            false => Wire::TimedOut { holder, timeout_ms },
+        };
+        self.say(at, &word);
+    }
+}
