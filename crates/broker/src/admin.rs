@@ -1,18 +1,17 @@
-//! What a running node shows of itself: queues with their counts, connections, channels and
-//! consumers, for listings.
+//! What operators see of a running node and do to it: listings of queues, connections, channels and
+//! consumers, and actions such as a purge, a backup or a change of members.
 //!
-//! Reads only, apart from the two doors that an operator has to what is live (purge, close).
 //! Figures are counted by their owners; a look takes one short lock at a time and copies what it
-//! needs. Must not know HTTP or JSON.
+//! needs. Must not know HTTP or JSON. The crate also exports this module as `observe`.
 
 pub(crate) mod backup;
 mod client;
 mod cluster;
-pub(crate) mod consumer;
+mod consumer;
 pub(crate) mod convert;
 mod disk;
 mod events;
-pub(crate) mod flow;
+mod flow;
 mod import;
 mod journal;
 mod maintenance;

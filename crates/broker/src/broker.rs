@@ -19,8 +19,8 @@ use crate::engine::{deadlines, flow_monitor};
 use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::lifecycle::flush::StoreOwner;
 use crate::lifecycle::preload::Preloader;
-use crate::lifecycle::recovery;
 use crate::lifecycle::startup::Startup;
+use crate::lifecycle::{data_loss, recovery};
 use crate::log::completion::Origin;
 use crate::metadata::Waiting;
 use crate::options::BrokerOptions;
@@ -140,7 +140,7 @@ impl Broker {
             path: options.data_dir.clone(),
             source,
         })?;
-        let (storage, recovery) = crate::lifecycle::data_loss::open_storage(&options)?;
+        let (storage, recovery) = data_loss::open_storage(&options)?;
         let node = Node::new(options.engine_options(), options.cluster, storage);
         let replayed = recovery::recover(&node, recovery)?;
         let failing = node.weak_engine.clone();

@@ -3,7 +3,7 @@
 
 pub(crate) mod channel_block;
 pub(crate) mod channel_state;
-pub(crate) mod connection_block;
+mod connection_block;
 pub(crate) mod connection_state;
 pub(crate) mod flow;
 pub(crate) mod outbox;

@@ -35,7 +35,7 @@ pub(crate) mod testing;
 mod tombstones;
 pub(crate) mod transient;
 mod unacked_quota;
-pub(crate) mod unpin;
+mod unpin;
 
 use std::ops::Deref;
 use std::path::PathBuf;

@@ -3,6 +3,10 @@
 //! Owns the machines of `broker-core` and carries out what they decide: durability, delivery,
 //! timers, metadata, events. Must not know frames, HTTP, YAML or password hashes: what leaves goes
 //! through the `Outbox` trait, what is configured comes in as values.
+//!
+//! Each top-level module uses only those after it: `admin`, `broker`, `lifecycle`, `options`,
+//! `session`, `replication`, `engine`, `queue`, `log`, `client`, `metadata`, `resources`, `stats`,
+//! `format`, `base`. `integration-tests/tidy` enforces that order.
 
 pub mod admin;
 mod base;

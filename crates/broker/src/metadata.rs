@@ -4,7 +4,7 @@
 //! asked. Readers take a short lock and never hold it across an await.
 
 mod json;
-pub(crate) mod proposal;
+mod proposal;
 mod revision;
 
 use std::collections::BTreeSet;

@@ -7,6 +7,7 @@ use broker_core::metadata::{Defaults, Metadata};
 
 use crate::client::flow::FlowOptions;
 use crate::engine::EngineOptions;
+use crate::replication::ClusterOptions;
 
 /// How a node runs. Sizes in bytes.
 #[derive(Clone, Debug)]
@@ -28,7 +29,7 @@ pub struct BrokerOptions {
     /// Which levers hold which clients, until `Broker::set_levers`.
     pub levers: Levers,
     /// The cluster that the node is part of, if any.
-    pub cluster: Option<crate::replication::ClusterOptions>,
+    pub cluster: Option<ClusterOptions>,
 }
 
 impl BrokerOptions {

@@ -23,7 +23,7 @@ mod memory_limit;
 pub(crate) mod parked;
 pub(crate) mod peer_events;
 mod persist;
-pub(crate) mod preload_progress;
+mod preload_progress;
 mod purge;
 pub(crate) mod remote_wait_list;
 pub(crate) mod resident;

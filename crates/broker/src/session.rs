@@ -4,7 +4,7 @@ mod access;
 pub(crate) mod channel;
 mod control_exchange;
 pub(crate) mod incoming_body;
-pub(crate) mod limits;
+mod limits;
 pub(crate) mod node;
 mod queue_access;
 
@@ -19,6 +19,7 @@ use broker_core::queue::{HolderId, ReturnCause};
 use broker_core::{Refusal, UserName, VhostName};
 
 use self::channel::Channel;
+use self::incoming_body::IncomingBodies;
 use self::node::Node;
 use crate::client::channel_state::Holder;
 use crate::client::connection_state::{SessionOptions, SessionShared};
@@ -143,8 +144,8 @@ impl Session {
     }
 
     /// Returns the accounting for this connection's partly received messages.
-    pub fn incoming_bodies(&self) -> crate::session::incoming_body::IncomingBodies {
-        crate::IncomingBodies::new(self.node.clone(), self.shared.clone())
+    pub fn incoming_bodies(&self) -> IncomingBodies {
+        IncomingBodies::new(self.node.clone(), self.shared.clone())
     }
 
     /// Whether the client takes messages as well, or did.

@@ -1,4 +1,4 @@
-//! Connections and channels, for listings.
+//! Lists connections and channels, and closes connections for an operator.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

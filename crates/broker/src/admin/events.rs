@@ -16,12 +16,14 @@ impl Broker {
         self.node().stats.events.listen()
     }
 
-    /// The last incidents in all queues, oldest first; at most [`INCIDENTS_KEPT_MAX`].
+    /// The last incidents in all queues, oldest first; at most
+    /// [`INCIDENTS_KEPT_MAX`](super::INCIDENTS_KEPT_MAX).
     pub fn recent_incidents(&self) -> Vec<Incident> {
         self.node().stats.incidents.recent()
     }
 
-    /// How often each kind of incident happened since the node started, by [`IncidentKind::name`].
+    /// How often each kind of incident happened since the node started, by
+    /// [`IncidentKind::name`](super::IncidentKind::name).
     pub fn incident_counts(&self) -> Vec<(&'static str, u64)> {
         self.node().stats.incidents.counts()
     }

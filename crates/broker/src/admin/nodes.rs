@@ -5,6 +5,7 @@ use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
 use cluster::NodeId;
 
 use crate::broker::Broker;
+use crate::replication::NODES_MAX;
 
 /// Why the nodes of the cluster stay as they are.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -21,7 +22,7 @@ pub enum RosterFault {
     #[error("node {0} is running: stop it before removing it from the cluster")]
     Running(u64),
     /// A number or an address that no node can have.
-    #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = crate::replication::NODES_MAX)]
+    #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = NODES_MAX)]
     Malformed,
     /// Some node runs a program of before.
     #[error("a node has not been reached yet or runs an older version: start or upgrade it first")]
@@ -43,7 +44,7 @@ impl Broker {
         let host_and_port = address.rsplit_once(':');
         let sound = host_and_port
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-        if !sound || !(1..=crate::replication::NODES_MAX).contains(&node) {
+        if !sound || !(1..=NODES_MAX).contains(&node) {
             return Err(RosterFault::Malformed);
         }
         if !replication.all_know_joining(NodeId(node)) {

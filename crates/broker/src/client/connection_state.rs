@@ -19,10 +19,10 @@ use super::connection_block::SessionFlow;
 use super::outbox::{OUTBOX_MARK, Outbox};
 use super::rate_limit::Paced;
 use super::signals::Signals;
-use crate::admin::Octets;
 use crate::base::wait::until;
 use crate::resources::memory::ConnectionMemory;
 use crate::stats::Stats;
+use crate::stats::traffic::Octets;
 
 /// SASL mechanism of sessions that are opened within the process: they are not shown among the
 /// connections.

@@ -15,7 +15,7 @@ impl Engine {
     }
 
     /// As [`Engine::escaped_key`], cut to fit: for messages that the broker sends and cannot refuse.
-    pub(crate) fn escaped_own_key(&self, key: &[u8]) -> Option<String> {
+    pub(super) fn escaped_own_key(&self, key: &[u8]) -> Option<String> {
         let mut escaped = self.escaped_key(key)?;
         escaped.truncate(escaped.floor_char_boundary(SHORT_STRING_BYTES_MAX));
         Some(escaped)

@@ -34,7 +34,7 @@ thread_local! {
 }
 
 /// Sends the dead letters of a queue on their way.
-pub(crate) fn publish_pending(engine: &Engine, queue: &Arc<Queue>) {
+pub(super) fn publish_pending(engine: &Engine, queue: &Arc<Queue>) {
     let outermost = WAITING.with_borrow_mut(|waiting| {
         let outermost = waiting.is_none();
         waiting.get_or_insert_default().push_back(queue.clone());
@@ -86,7 +86,7 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
 }
 
 /// Sends a message that its source keeps to these parts of its route. The source is told what became of it.
-pub(crate) fn send_kept(
+pub(super) fn send_kept(
     engine: &Engine,
     source: &Arc<Queue>,
     entry: EntryId,

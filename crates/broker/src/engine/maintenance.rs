@@ -1,6 +1,6 @@
 //! A node out of service for a while: it lets no client in and leads no queue. It stays a member, so its logs go on.
 //!
-//! Knows what was asked for; must not know sockets, which watch [`Broker::admission`](crate::Broker::admission). Forgotten when the node stops.
+//! Knows what was asked for; must not know sockets, which watch `Broker::admission`. Forgotten when the node stops.
 // rabbitmq: rabbitmq-upgrade drain, revive; rabbitmqctl suspend_listeners, resume_listeners
 
 use std::sync::atomic::{AtomicBool, Ordering};

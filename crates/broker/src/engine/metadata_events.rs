@@ -99,7 +99,7 @@ impl Engine {
     }
 
     /// A user or vhost is deleted: a new one of its name does not wait for what it has used.
-    pub(crate) fn forget_tenant(&self, tenant: &Tenant) {
+    fn forget_tenant(&self, tenant: &Tenant) {
         self.connection_rates.forget(tenant);
         self.publish_rates.forget(tenant);
         self.in_hand_limits_changed(tenant);

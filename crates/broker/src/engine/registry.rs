@@ -12,6 +12,7 @@ use storage::{StoreId, StreamId};
 use super::release::tell_parked;
 use super::{Engine, delayed};
 use crate::format::ids::stream_of;
+use crate::log::LOCAL_LANE;
 use crate::queue::{Lane, Queue};
 use crate::resources::memory::QueueMemory;
 
@@ -27,7 +28,7 @@ impl Engine {
     }
 
     /// Makes the store of a delayed exchange; nobody finds it yet.
-    pub(crate) fn new_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
+    pub(super) fn new_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
         let mut store = self.new_queue(record);
         store.holds_for = Some(exchange);
         store
@@ -47,7 +48,7 @@ impl Engine {
         match (record.kind, record.durable) {
             (QueueKind::Quorum, _) if self.is_clustered() => Lane::Replicated(group()),
             (QueueKind::Quorum, _) => Lane::Group(group()),
-            (_, true) => Lane::Group(crate::log::LOCAL_LANE),
+            (_, true) => Lane::Group(LOCAL_LANE),
             (_, false) => Lane::Inline,
         }
     }
@@ -139,7 +140,7 @@ impl Engine {
     }
 
     /// The queues of a replica group.
-    pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<crate::queue::Queue>> {
+    pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<Queue>> {
         let mut queues = self.all_queues();
         queues.retain(|queue| queue.lane.group().map(stream_of) == Some(stream));
         queues

@@ -63,7 +63,7 @@ impl Engine {
     }
 
     /// Those who wait at these counts go on, where there is room.
-    pub(crate) fn wake_waiting(&self, counts: &[Arc<InHand>]) {
+    pub(super) fn wake_waiting(&self, counts: &[Arc<InHand>]) {
         for count in counts {
             self.wake(count);
         }
@@ -101,7 +101,7 @@ impl Engine {
     }
 
     /// A channel that is gone has nothing in hand.
-    pub(crate) fn empty_hands(&self, holder: &Holder) {
+    pub(super) fn empty_hands(&self, holder: &Holder) {
         let counts = holder.deliveries.lock().end_share();
         for count in &counts {
             count.forget(|waiter| waiter.holder == holder.id);

@@ -3,6 +3,8 @@
 use cluster::UniqueId;
 use serde::{Deserialize, Serialize};
 
+use crate::base::clock;
+
 /// The format that this release writes, and the newest that it reads.
 pub(crate) const FORMAT: u32 = 1;
 pub(crate) const DESCRIPTION_NAME: &str = "backup.json";
@@ -56,7 +58,7 @@ pub(crate) fn header(path: &str, file_bytes: u64) -> Vec<u8> {
     header.set_mode(0o640);
     header.set_uid(0);
     header.set_gid(0);
-    header.set_mtime(crate::base::clock::now().0 / 1_000);
+    header.set_mtime(clock::now().0 / 1_000);
     header.set_cksum();
     header.as_bytes().to_vec()
 }

@@ -11,7 +11,7 @@
 //! forget   = 2 · queue id u64 · count u32 · entry id u64 * count
 //! handed   = 4 · queue id u64 · log index u64
 //! returned = 3 · queue id u64 · entry id u64 · delivery_count u32 · acquired_count u32
-//! stands   = 5 · queue id u64 · entry id u64 · counted (see `standing`)
+//! stands   = 5 · queue id u64 · entry id u64 · counted (see `delivery_state`)
 //! blob     = flags u8 · exchange (u8 length) · routing key (u8 length) · properties (u32 length) · body
 //! ```
 

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! checkpoint = version u8 · floor u64 · handed out u64 · dead u32 · (first u64 · last u64) * dead
-//!            · counts u32 · (id u64 · counted (see `standing`)) * counts
+//!            · counts u32 · (id u64 · counted (see `delivery_state`)) * counts
 //! ```
 //!
 //! Versions 1 and 2 have dead ids in place of ranges. Version 1 has counts without standing: every

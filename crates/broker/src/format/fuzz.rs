@@ -9,6 +9,7 @@ use super::batch::{self, Blob, BlobPlace, Command, Commands, EntryMeta, NewMessa
 use super::checkpoint::{Checkpoint, Ledger};
 use super::delivery_state::{Counted, Standing};
 use super::ids::first_id_after;
+use super::routing_key::RoutingKey;
 
 /// Runs one input. Returns whether it is a valid batch or a valid checkpoint.
 ///
@@ -122,7 +123,7 @@ pub(crate) fn valid_batch() -> Vec<u8> {
         .build();
     let message = NewMessage {
         exchange: "orders",
-        routing_key: crate::RoutingKey::new(b"eu.new"),
+        routing_key: RoutingKey::new(b"eu.new"),
         properties: &properties,
         body: b"body",
         dead_lettered: true,

@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 
+use super::routing_key::RoutingKey;
+
 /// A message as it leaves: slices of the record it lives in.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageView<'a> {
     /// Exchange of the original publish.
     pub exchange: &'a str,
     /// Routing key of the original publish.
-    pub routing_key: crate::format::routing_key::RoutingKey<'a>,
+    pub routing_key: RoutingKey<'a>,
     /// Raw property block: flag words and fields, as they came in.
     pub properties: &'a [u8],
     /// The body.

@@ -1,7 +1,7 @@
 //! Says which queues the loss of a data file affects, and accepts the loss.
 //!
 //! A standalone node continues with its remaining files. A cluster member cannot, because it would
-//! vote without what it has acknowledged; `refetch` repairs it.
+//! vote without what it has acknowledged; `member_repair` repairs it.
 
 use std::path::{Path, PathBuf};
 

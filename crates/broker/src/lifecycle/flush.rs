@@ -14,7 +14,7 @@ use crate::base::clock;
 use crate::engine::route::keeps;
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch::Blob;
-use crate::format::ids::{METADATA_STORE, entry_id, first_id_after, stream_of};
+use crate::format::ids::{METADATA_STORE, entry_id, first_id_after, stream_of, stream_of_control};
 use crate::format::message_ref::{Content, LoadedBlob};
 use crate::log::Commitment;
 use crate::queue::Queue;
@@ -243,7 +243,7 @@ impl Owner for StoreOwner {
             });
             match first {
                 None => u64::MAX,
-                // Its segments must hold all that comes before their last message (`queue::cold`).
+                // Its segments must hold all that comes before their last message (`queue::lazy_load`).
                 Some(_) if is_replicated => 0,
                 Some(entry) => entry.id.0,
             }
@@ -277,7 +277,7 @@ impl Owner for StoreOwner {
             return node.metadata.checkpoint(out);
         }
         if let Some(replication) = &node.replication
-            && crate::format::ids::stream_of_control(store).is_some()
+            && stream_of_control(store).is_some()
         {
             return replication.checkpoint(store, out);
         }

@@ -27,6 +27,7 @@ use crate::base::clock;
 use crate::client::channel_block::Cause;
 use crate::client::channel_state::Holder;
 use crate::resources::memory::ENTRY_BYTES;
+use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
 pub(crate) use self::round_robin::{LeaderState, Released};
@@ -328,7 +329,7 @@ impl Gate {
         self.note(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
             let overshoot = &context.flow.tally.internal_overshoot_bytes;
-            crate::stats::flow::count(overshoot, load.bytes);
+            count(overshoot, load.bytes);
         }
     }
 

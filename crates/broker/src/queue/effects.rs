@@ -150,7 +150,7 @@ impl Queue {
         }
     }
 
-    pub(super) fn poison_loop(
+    fn poison_loop(
         &self,
         context: &QueueContext,
         state: &QueueState,

@@ -30,7 +30,7 @@ impl Replication {
         self.unclaimed.lock().extend(checkpoints);
     }
 
-    pub(crate) fn claim(&self, store: StoreId) -> Option<Checkpoint> {
+    fn claim(&self, store: StoreId) -> Option<Checkpoint> {
         self.unclaimed.lock().remove(&store)
     }
 
@@ -64,14 +64,14 @@ impl Replication {
     }
 
     /// Whether batches of the group wait for the news of their queue.
-    pub(crate) fn has_early(&self, stream: StreamId) -> bool {
+    pub(super) fn has_early(&self, stream: StreamId) -> bool {
         let early = self.early.lock();
         let mut batches = early.batches.values().flatten();
         batches.any(|batch| batch.stream == stream)
     }
 
     /// The state of the group up to this index comes from another member.
-    pub(crate) fn forget_early(&self, stream: StreamId, up_to_index: u64) {
+    pub(super) fn forget_early(&self, stream: StreamId, up_to_index: u64) {
         let mut early = self.early.lock();
         for batches in early.batches.values_mut() {
             batches.retain(|batch| batch.stream != stream || batch.index > up_to_index);
@@ -81,7 +81,7 @@ impl Replication {
     }
 
     /// Queues below this number that were not declared here never will be: they came and went while this node was away.
-    pub(crate) fn forget_early_below(&self, queue: QueueId) {
+    pub(super) fn forget_early_below(&self, queue: QueueId) {
         let mut early = self.early.lock();
         early.batches.retain(|own, _| *own >= queue);
         early.count = early.batches.values().map(Vec::len).sum();
@@ -89,7 +89,7 @@ impl Replication {
 
     /// Hands over the batches that came before the news of their queue, and makes the queue known:
     /// no batch comes in between.
-    pub(crate) fn take_early(&self, queue: QueueId, publish: impl FnOnce(Vec<ReplayedRecord>)) {
+    fn take_early(&self, queue: QueueId, publish: impl FnOnce(Vec<ReplayedRecord>)) {
         let mut early = self.early.lock();
         let batches = early.batches.remove(&queue).unwrap_or_default();
         early.count -= batches.len();

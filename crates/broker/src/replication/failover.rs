@@ -1,6 +1,6 @@
 //! What happens when a replica group changes its leader or a node is lost.
 
 pub(crate) mod cleanup;
-pub(crate) mod fencing;
+mod fencing;
 pub(crate) mod resync;
 pub(crate) mod settle_replay;

@@ -39,7 +39,7 @@ impl Replication {
 
     /// The declaration of a new queue with `x-queue-master-locator` under its newer name, if some
     /// node knows only that one.
-    pub(crate) fn with_renamed_locator(&self, change: &MetadataChange) -> Option<MetadataChange> {
+    fn with_renamed_locator(&self, change: &MetadataChange) -> Option<MetadataChange> {
         let MetadataChange::DeclareQueue(wanted) = change else {
             return None;
         };

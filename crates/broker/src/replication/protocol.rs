@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::gossip::queue_stats::Figures;
 use super::gossip::tenant_usage::OpenByTenant;
 use super::protocol_key::WireKey;
+use super::protocol_validate;
 use crate::engine::backup_source::{Reply, Step};
 use crate::queue::admission::LeaderState;
 use crate::queue::remote_wait_list::{Grant, Report};
@@ -366,7 +367,7 @@ pub(super) fn read(bytes: &[u8]) -> Option<Wire> {
     }
     postcard::from_bytes(rest)
         .ok()
-        .filter(crate::replication::protocol_validate::is_valid)
+        .filter(protocol_validate::is_valid)
 }
 
 #[cfg(test)]

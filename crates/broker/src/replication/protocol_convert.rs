@@ -5,6 +5,8 @@ use bytes::Bytes;
 
 use super::protocol::{WireCause, WireConsumer, WireFault, WireMessage, WireSettlement};
 use super::protocol_key::WireKey;
+use crate::format::batch::{self, NewMessage};
+use crate::format::message_ref::LoadedBlob;
 use crate::format::message_view::MessageView;
 
 impl From<&Consumer> for WireConsumer {
@@ -100,13 +102,13 @@ impl WireMessage {
     }
 
     /// As a message that is published.
-    pub(super) fn published(&self) -> crate::format::batch::NewMessage<'_> {
-        crate::format::batch::NewMessage {
+    pub(super) fn published(&self) -> NewMessage<'_> {
+        NewMessage {
             exchange: &self.exchange,
             routing_key: self.routing_key.key(),
             properties: &self.properties,
             body: &self.body,
-            ..crate::format::batch::NewMessage::EMPTY
+            ..NewMessage::EMPTY
         }
     }
 
@@ -120,11 +122,11 @@ impl WireMessage {
         }
     }
 
-    pub(super) fn loaded(&self) -> crate::format::message_ref::LoadedBlob {
+    pub(super) fn loaded(&self) -> LoadedBlob {
         let mut blob = Vec::new();
-        crate::format::batch::put_blob(
+        batch::put_blob(
             &mut blob,
-            &crate::format::batch::NewMessage {
+            &NewMessage {
                 exchange: &self.exchange,
                 routing_key: self.routing_key.key(),
                 properties: &self.properties,
@@ -134,6 +136,6 @@ impl WireMessage {
                 has_bcc: false,
             },
         );
-        crate::format::message_ref::LoadedBlob::read(blob.into())
+        LoadedBlob::read(blob.into())
     }
 }

@@ -8,5 +8,5 @@ pub(crate) mod publish;
 pub(crate) mod queue_ops;
 pub(crate) mod registry;
 pub(crate) mod remote_channel;
-pub(crate) mod server;
+mod server;
 pub(crate) mod settle;

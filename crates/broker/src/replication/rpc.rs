@@ -1,7 +1,7 @@
 //! Calls to the node that decides in a queue: found by who leads its group, and looked for as long as nobody
 //! does.
 //!
-//! Knows nodes, calls and answers; not consumers, which stay where they are attached (`attachment`).
+//! Knows nodes, calls and answers; not consumers, which stay where they are attached (`proxy::consumer`).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -99,7 +99,7 @@ impl Replication {
         self.ask_within(to, queue, call, patience).await
     }
 
-    pub(crate) async fn ask_within(
+    pub(super) async fn ask_within(
         &self,
         to: NodeId,
         queue: QueueId,

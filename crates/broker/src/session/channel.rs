@@ -30,6 +30,7 @@ use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
 use tokio::time::timeout;
 
 use self::publish_counts::Sending;
+use self::transaction_buffer::UncommittedStore;
 use super::access::Access;
 use super::node::Node;
 use crate::base::clock;
@@ -81,7 +82,7 @@ pub struct Channel {
     sending: Sending,
     transaction: Transaction<transaction::HeldPublish, QueueId>,
     /// The contents of the publishes that the transaction holds, if there are any.
-    uncommitted: Option<Box<crate::session::channel::transaction_buffer::UncommittedStore>>,
+    uncommitted: Option<Box<UncommittedStore>>,
     /// What it has settled in replicated queues.
     last_settles: LastSettles,
     /// Whether it has settled something in a logged queue that only this node of a cluster has.

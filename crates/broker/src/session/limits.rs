@@ -26,7 +26,7 @@ impl Node {
     }
 
     /// Whether the session may open one more channel.
-    pub(crate) fn check_channel_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
+    pub(super) fn check_channel_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
         if !self.metadata.read().limits_channels(user, vhost) {
             return Ok(());
@@ -37,7 +37,7 @@ impl Node {
     }
 
     /// Whether the session may start one more consumer.
-    pub(crate) fn check_consumer_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
+    pub(super) fn check_consumer_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
         if !self.metadata.read().limits_consumers(user, vhost) {
             return Ok(());

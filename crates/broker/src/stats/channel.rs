@@ -14,7 +14,7 @@ use super::traffic::{QueueTraffic, TrafficCounts};
 
 /// Queues and exchanges that the figures of one channel, or of one exchange, are kept apart for. With one more they
 /// begin anew, as counters may: reply queues come and go for years. Sums are kept beside them.
-pub(super) const PARTNERS_MAX: usize = 4_096;
+const PARTNERS_MAX: usize = 4_096;
 
 /// What a channel took from queues.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Whose waiting message enters a queue next.
 //!
 //! The node that leads a queue gives each blocked channel one turn a round, wherever the channel
-//! is. Any other node admits only what the leader has granted. `remote_lines` has the protocol.
+//! is. Any other node admits only what the leader has granted. `remote_wait_list` has the protocol.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! A leader hands out messages only while a majority has lately said that it leads. One that stood still, or whose disk
 //! does, learns late that it was replaced: by then its messages may be acknowledged under the next one.
 //!
-//! Knows whether a group is led surely; not why it is not.
+//! `log::leadership` makes the check. This module runs the queues again when the doubt is over.
 
 use crate::format::ids::stream_of;
 use crate::queue::Lane;

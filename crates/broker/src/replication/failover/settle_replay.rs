@@ -1,5 +1,5 @@
 //! What clients of this node have settled and the log of the queue's group may not have yet. A leader that
-//! falls takes settles with it that it did not live to commit; the next one is told of them (`roll_call`).
+//! falls takes settles with it that it did not live to commit; the next one is told of them (`resync`).
 //!
 //! Each settle remembers which leader heard of it; another one is told again. The leader says when all before
 //! a mark is in the log: one word for all settles of dozens of milliseconds.
@@ -323,7 +323,7 @@ impl Replication {
 
     /// The mark has landed. It says nothing if this node has not led all the time since: settles before it
     /// may have been lost.
-    pub(crate) fn mark_landed(&self, from: NodeId, group: u32, mark: u64, falls: u64) {
+    fn mark_landed(&self, from: NodeId, group: u32, mark: u64, falls: u64) {
         if self.falls(group) != falls {
             return;
         }

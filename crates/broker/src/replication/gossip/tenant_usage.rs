@@ -100,7 +100,7 @@ impl Elsewhere {
 
 impl Replication {
     /// What this node should tell the others about its clients, if that has changed.
-    pub(crate) fn tenants_news(&self) -> Option<OpenByTenant> {
+    fn tenants_news(&self) -> Option<OpenByTenant> {
         let counted = self.metadata.read().counted_tenants();
         let mut open: OpenByTenant = counted
             .into_iter()

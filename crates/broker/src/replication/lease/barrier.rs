@@ -1,7 +1,7 @@
 //! A change of the metadata is answered once no node can serve without it: a client that hears of a new queue or
 //! binding may publish through any node.
 //!
-//! A node serves while it holds a lease (`up_to_date`). So each one has either applied the change and said so, or holds
+//! A node serves while it holds a lease (`renew`). So each one has either applied the change and said so, or holds
 //! no lease, which the leader knows, or is waited for until its lease must have ended.
 
 use std::collections::{BTreeSet, HashMap};

@@ -1,6 +1,6 @@
 //! Leases on the metadata as their leader gives them: it says how far the log is, and remembers to whom.
 //!
-//! Whoever has applied so much may serve for [`LEASE`], counted from its question (`up_to_date`). Clocks need not
+//! Whoever has applied so much may serve for [`LEASE`], counted from its question (`renew`). Clocks need not
 //! agree; they must run at about the same rate.
 
 use std::collections::HashMap;

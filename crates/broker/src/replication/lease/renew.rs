@@ -1,7 +1,7 @@
 //! Whether this node knows every change of the metadata that anybody was answered for. While it stood still or was cut
 //! off, queues may have been declared and bound, and rights taken away.
 //!
-//! It does while it holds a lease (`leases`), since changes wait for those who may hold one (`known`). Without one it
+//! It does while it holds a lease (`grant`), since changes wait for those who may hold one (`barrier`). Without one it
 //! is *catching up*, and what clients ask waits. When that lasts it is *cut off*: it answers by what it knows, and
 //! confirms nothing that a change might have routed otherwise.
 

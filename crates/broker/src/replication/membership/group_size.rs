@@ -2,7 +2,7 @@
 //!
 //! Queues share groups, and a group has as many members as the most demanding of its queues wants. The last two groups are
 //! *spare*: kept for such queues, one size each. A third size shares a group, and may get more members than it asked for.
-//! Knows what is wanted; `roster` brings it about.
+//! Knows what is wanted; `reconcile` brings it about.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

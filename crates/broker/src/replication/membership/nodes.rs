@@ -2,8 +2,8 @@
 //! the replica groups.
 //!
 //! What was decided is in the metadata (`broker_core::metadata::Roster`); the configuration says with
-//! whom a node begins. A node that is not in yet asks the others until it is. Members of groups change
-//! one at a time, by whoever leads the group.
+//! whom a node begins. A node that is not in yet asks the others until it is. Whoever leads a group
+//! changes its members (`reconcile`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

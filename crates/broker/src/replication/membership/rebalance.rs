@@ -11,6 +11,7 @@ use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::group_size;
 use crate::replication::Replication;
 
 /// How often a node looks whether it leads too much, and how long nothing may have changed.
@@ -38,7 +39,7 @@ struct Seen {
 }
 
 /// The group that `me` should hand over, by its place, and to whom.
-pub(super) fn next_move(me: NodeId, groups: &[Led]) -> Option<(usize, NodeId)> {
+fn next_move(me: NodeId, groups: &[Led]) -> Option<(usize, NodeId)> {
     // While a member is away, or nobody leads, there is nothing to even out.
     let whole = |group: &Led| group.leader.is_some() && group.online.len() == group.members;
     if !groups.iter().all(whole) {
@@ -111,8 +112,7 @@ impl Replication {
 
     /// Without the spare ones, which are empty as a rule.
     fn seen_groups(&self) -> Vec<Led> {
-        let usual =
-            crate::replication::membership::group_size::spare(self.groups().count() as u32).start;
+        let usual = group_size::spare(self.groups().count() as u32).start;
         self.groups()
             .take(usual as usize)
             .map(|group| {

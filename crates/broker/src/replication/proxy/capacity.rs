@@ -28,13 +28,7 @@ impl Replication {
         self.say(leader, &Wire::Blocked { queue, reports });
     }
 
-    pub(crate) fn send_grants(
-        &self,
-        queue: QueueId,
-        to: u64,
-        grants: Vec<Grant>,
-        leader: LeaderState,
-    ) {
+    fn send_grants(&self, queue: QueueId, to: u64, grants: Vec<Grant>, leader: LeaderState) {
         let message = Wire::Granted {
             queue: queue.0,
             grants,

@@ -1,5 +1,6 @@
-//! What a client asks of a queue beside its messages, done by whoever decides in it: declaring it again, deleting it on a
-//! condition, a word on a delivery. And the way back for deliveries that were late.
+//! Forwards to a queue's leader what a client asks of the queue beside publishing and consuming:
+//! declaring it again, purging it, deleting it on a condition, `basic.get`, and a word on a delivery.
+//! It also handles the leader's notice that deliveries were late.
 //!
 //! Knows where a queue is led; not what follows there.
 
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::client::channel_state::Holder;
 use crate::client::signals::Signal;
+use crate::format::message_ref::LoadedBlob;
 use crate::log::{Commitment, ENDS_LOOK};
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -219,5 +221,5 @@ pub(crate) struct RemoteGot {
     pub(crate) entry: EntryId,
     pub(crate) redelivered: bool,
     pub(crate) ready_left: u64,
-    pub(crate) message: crate::format::message_ref::LoadedBlob,
+    pub(crate) message: LoadedBlob,
 }

@@ -8,7 +8,9 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{Consumer, ConsumerId, EntryId, Pause};
 use cluster::{NodeId, Skill};
 
+use super::queue_ops;
 use crate::format::batch::Blob;
+use crate::queue::deliver::shown_properties;
 use crate::queue::get::Fetched;
 use crate::queue::{After, Queue};
 use crate::replication::Replication;
@@ -60,7 +62,7 @@ impl Replication {
         };
         match call {
             Call::Counts | Call::Declared | Call::EndIf { .. } => {
-                match crate::replication::proxy::queue_ops::count(&queue, &call) {
+                match queue_ops::count(&queue, &call) {
                     Some((ready, consumers)) => Answer::Counts { ready, consumers },
                     // Whoever asks again soon hears that it is gone.
                     None => Answer::Fault(WireFault::NotHere),
@@ -126,8 +128,7 @@ impl Replication {
                 let Some(blob): Option<Blob<'_>> = loaded.blob() else {
                     return Answer::Empty;
                 };
-                let shown =
-                    crate::queue::deliver::shown_properties(queue.kind, &got.delivery, &blob);
+                let shown = shown_properties(queue.kind, &got.delivery, &blob);
                 let mut view = blob.view(loaded.owner());
                 if let Some(properties) = &shown {
                     view.properties = properties;

@@ -14,6 +14,7 @@ use storage::{Run, StorageError, Tier};
 use thiserror::Error;
 
 use super::install::{install_group, install_metadata};
+use crate::base::error::OpenError;
 use crate::format::delivery_state::{Counted, Standing};
 use crate::format::ids::group_of;
 use crate::format::message_ref::Content;
@@ -39,7 +40,7 @@ pub(crate) enum SnapshotError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error("failed to install the metadata snapshot of another member: {0}")]
-    Metadata(#[from] crate::base::error::OpenError),
+    Metadata(#[from] OpenError),
     #[error("the metadata snapshot is empty")]
     Empty,
     #[error("the snapshot received from another member has the invalid message id {0}")]
@@ -57,7 +58,7 @@ pub(super) struct Message {
     pub(in crate::replication) priority: u8,
     pub(in crate::replication) persistent: bool,
     pub(super) expires_at: Option<u64>,
-    /// See `standing`.
+    /// See `format::delivery_state`.
     pub(super) counted: Vec<u8>,
     pub(in crate::replication) blob: Bytes,
 }

@@ -10,6 +10,7 @@ use crate::engine::firehose;
 use crate::format::batch::Blob;
 use crate::format::message_ref::LoadedBlob;
 use crate::format::message_view::MessageView;
+use crate::queue::deliver::shown_properties;
 use crate::queue::get::Fetched;
 use crate::queue::{After, Queue};
 use crate::replication::proxy::queue_ops::RemoteGot;
@@ -91,7 +92,7 @@ impl Channel {
         let delivery = got.delivery;
         let properties = loaded
             .blob()
-            .and_then(|blob| crate::queue::deliver::shown_properties(queue.kind, &delivery, &blob));
+            .and_then(|blob| shown_properties(queue.kind, &delivery, &blob));
         let mut deliveries = self.holder.deliveries.lock();
         deliveries.got(queue.id, no_ack, delivery.redelivered);
         let delivery_tag = match no_ack {

@@ -18,6 +18,7 @@ use crate::log::completion::{CommitReceipt, Origin};
 use crate::queue::Queue;
 use crate::queue::admission::{Admission, Load};
 use crate::queue::parked::{Parked, ParkedMessage};
+use crate::stats::flow::count;
 
 impl Channel {
     /// Sends a publish of which a part may have to wait for its queue, or is refused.
@@ -86,7 +87,7 @@ impl Channel {
     /// A message cannot wait for its queue.
     fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, origin: Origin) -> bool {
         let (node, holder) = (&self.node, &self.holder);
-        crate::stats::flow::count(&node.flow.tally.no_room, 1);
+        count(&node.flow.tally.no_room, 1);
         if publish.mandatory {
             self.return_refused(publish, queue);
         }
