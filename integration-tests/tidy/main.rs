@@ -1,0 +1,104 @@
+//! Checks the architecture by reading the sources and manifests: the order of the crates, the order
+//! of the modules of `broker`, and the absence of cycles in other large crates.
+//!
+//! The rules are the constants in this file. `crates/README.md` explains the layers.
+
+mod crates;
+mod lexer;
+mod modules;
+mod source;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::source::Crate;
+
+/// The directories under `crates/`, highest layer first. No crate depends on a higher layer.
+const CRATE_LAYERS: &[&[&str]] = &[
+    &["server", "cli", "perf", "simulator", "fuzz"],
+    &["amqp-server", "management"],
+    &["broker", "auth", "settings"],
+    &["broker-core", "cluster"],
+    &["amqp", "storage", "management-api", "tls", "platform"],
+];
+
+/// Crates that only support tests. They may use any layer, and are only ever dev-dependencies.
+const TEST_KITS: &[&str] = &["test-kit"];
+
+/// The top-level modules of `broker`. Each uses only those listed after it, in its tests too.
+const BROKER_MODULES: &[&str] = &[
+    "fuzz",
+    "admin",
+    "broker",
+    "lifecycle",
+    "options",
+    "session",
+    "replication",
+    "engine",
+    "queue",
+    "log",
+    "client",
+    "metadata",
+    "resources",
+    "stats",
+    "format",
+    "base",
+];
+
+/// The modules of `broker` that may have `impl` blocks for a type of another module.
+const FOREIGN_IMPLS: &[(&str, &str)] = &[("admin", "Broker")];
+
+/// Crates whose top-level modules have no fixed order, but must not form a cycle.
+const ACYCLIC_CRATES: &[&str] = &["broker-core", "amqp-server", "storage", "management"];
+
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn read(path: &Path) -> Option<String> {
+    fs::read_to_string(repository().join(path)).ok()
+}
+
+fn load(name: &str) -> Crate {
+    Crate::load(&Path::new("crates").join(name).join("src/lib.rs"), &read)
+}
+
+#[track_caller]
+fn assert_none(violations: &[String]) {
+    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
+}
+
+#[test]
+fn no_crate_depends_on_a_higher_layer() {
+    let workspace = read(Path::new("Cargo.toml")).expect("the workspace has a manifest");
+    let mut manifests = Vec::new();
+    for entry in fs::read_dir(repository().join("crates")).expect("`crates` can be listed") {
+        let name = entry.expect("`crates` can be listed").file_name();
+        let manifest = read(&Path::new("crates").join(&name).join("Cargo.toml"));
+        manifests.extend(manifest.map(|text| (name.to_string_lossy().into_owned(), text)));
+    }
+    assert_none(&crates::violations(
+        &workspace,
+        &manifests,
+        CRATE_LAYERS,
+        TEST_KITS,
+    ));
+}
+
+#[test]
+fn the_modules_of_broker_depend_only_downward() {
+    assert_none(&modules::order_violations(&load("broker"), BROKER_MODULES));
+}
+
+#[test]
+fn impl_blocks_of_broker_are_in_the_module_of_their_type() {
+    assert_none(&modules::impl_violations(&load("broker"), FOREIGN_IMPLS));
+}
+
+#[test]
+fn the_modules_of_the_other_large_crates_form_no_cycle() {
+    let cycles = ACYCLIC_CRATES
+        .iter()
+        .flat_map(|name| modules::cycles(&load(name)));
+    assert_none(&Vec::from_iter(cycles));
+}
