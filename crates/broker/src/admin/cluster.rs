@@ -116,9 +116,7 @@ impl Broker {
 
     /// The replica group of a queue; `None` for one that is not replicated.
     pub fn group_of(&self, queue: QueueId) -> Option<GroupView> {
-        let Some(number) = self.node().queue(queue)?.lane.group() else {
-            return None;
-        };
+        let number = self.node().queue(queue)?.lane.group()?;
         let group = self.node().replication.as_ref()?.group(number)?;
         Some(self.group_view(number, cluster::ReplicaGroup::status(&**group)))
     }

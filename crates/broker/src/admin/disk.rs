@@ -183,9 +183,7 @@ impl QueueDisk {
 }
 
 fn published_ms(node: &Node, queue: &Queue, entry: u64) -> Option<u64> {
-    let Some(group) = queue.lane.group() else {
-        return None;
-    };
+    let group = queue.lane.group()?;
     let index = index_of(EntryId(entry));
     node.ages.written_at(stream_of(group), index).map(|at| at.0)
 }

@@ -68,9 +68,7 @@ impl Broker {
     pub fn log_of(&self, queue: QueueId) -> Option<LogView> {
         let node = self.node();
         let queue = node.queue(queue)?;
-        let Some(group) = queue.lane.group() else {
-            return None;
-        };
+        let group = queue.lane.group()?;
         let status = node.groups.status(group)?;
         let (storage, store) = (&node.storage, queue.store());
         Some(LogView {

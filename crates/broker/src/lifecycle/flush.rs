@@ -127,9 +127,7 @@ impl Owner for StoreOwner {
         let queue = self
             .queue(store)
             .filter(|queue| queue.lane.is_replicated())?;
-        let Some(group) = queue.lane.group() else {
-            return None;
-        };
+        let group = queue.lane.group()?;
         // Whoever has its lock may have released a place and not told the group yet.
         queue.while_cold(|state| queue.tell_gone(&node, state));
         let (lot, node) = (node.groups.open_ends(group)?, self.node.clone());
@@ -282,9 +280,7 @@ impl Owner for StoreOwner {
             return replication.checkpoint(store, out);
         }
         let queue = self.queue(store)?;
-        let Some(group) = queue.lane.group() else {
-            return None;
-        };
+        let group = queue.lane.group()?;
         // How far the flushed file goes: what is in later files is replayed from them.
         let covered = node.files.flushed(stream_of(group));
         queue.with_state(|state| {

@@ -29,9 +29,7 @@ impl Queue {
     /// Whether deliveries of the queue need a mark in the log that is not there yet. The caller
     /// waits for the group before the first one.
     pub(crate) fn wants_first_mark(&self, context: &QueueContext) -> Option<u32> {
-        let Some(group) = self.lane.group() else {
-            return None;
-        };
+        let group = self.lane.group()?;
         if self.lane.is_replicated() {
             return (context.leads(self.lane) && self.mark_head(context, group)).then_some(group);
         }

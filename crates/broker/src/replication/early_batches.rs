@@ -101,13 +101,19 @@ impl Replication {
         let checkpoint = self.claim(queue.store()).unwrap_or_default();
         restore_queue(self, queue, checkpoint);
         self.take_early(queue.id, |batches| {
-        for early in batches {
-            let kept = restore_batch(self, &early, &mut |target| { (target == queue.id.0).then(|| queue.clone()) });
-            if let Err(error) = kept {
-                tracing::error!(queue = %queue.name, %error, "failed to read a batch that arrived before its queue was declared");
+            for early in batches {
+                let kept = restore_batch(self, &early, &mut |target| {
+                    (target == queue.id.0).then(|| queue.clone())
+                });
+                if let Err(error) = kept {
+                    tracing::error!(
+                        queue = %queue.name,
+                        %error,
+                        "failed to read a batch that arrived before its queue was declared"
+                    );
+                }
             }
-        }
-        self.publish_queue(queue.clone());
-    });
+            self.publish_queue(queue.clone());
+        });
     }
 }

@@ -103,7 +103,11 @@ impl Node {
             .apply(&MetadataChange::EndConnection { connection })
             .await
         {
-            tracing::warn!(connection = connection.0, %refusal, "failed to delete the exclusive queues of a closed connection");
+            tracing::warn!(
+                connection = connection.0,
+                %refusal,
+                "failed to delete the exclusive queues of a closed connection"
+            );
         }
     }
 

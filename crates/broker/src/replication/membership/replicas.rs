@@ -27,9 +27,7 @@ pub struct CopyView {
 
 impl Replication {
     pub(in crate::replication) fn copy_of(&self, queue: &Queue) -> Option<CopyView> {
-        let Some(group) = queue.lane.group() else {
-            return None;
-        };
+        let group = queue.lane.group()?;
         let status = self.groups.status(group)?;
         Some(CopyView {
             term: status.term,
