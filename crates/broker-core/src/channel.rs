@@ -1,8 +1,8 @@
-//! What a channel remembers: which deliveries are out, which publishes are unconfirmed, what its
-//! transaction holds, and which mode it is in.
+//! The state of a channel: its unacked deliveries ([`Unacked`]), unconfirmed publishes
+//! ([`Confirms`]), open transaction ([`Transaction`]) and mode ([`ChannelMode`]).
 //!
-//! Pure state with rules. It must not know queues beyond a key that it passes on, exchanges,
-//! frames, or who the client is.
+//! These types are pure state with rules. They refer to a queue only by an opaque key, and must not
+//! know exchanges, frames or the client's identity.
 
 mod confirms;
 mod mode;
@@ -19,12 +19,13 @@ pub use mode::{ChannelMode, Prefetch};
 pub use transaction::{Transaction, TransactionParts};
 pub use unacked::{DeliveryTag, Resolved, Unacked, Unsettled};
 
-/// Most deliveries of one channel that are neither settled nor given up. A channel that has so
-/// many is given nothing more.
+/// Maximum number of unsettled delivery tags of one channel. At this number, [`Unacked::is_full`]
+/// tells the caller to stop delivering to it.
 pub const UNACKED_PER_CHANNEL_MAX: usize = 1 << 22;
 
-/// Most publishes of one channel that wait for their confirm. A channel that has so many is held.
+/// Maximum number of unconfirmed publishes of one channel. At this number, [`Confirms::is_full`]
+/// tells the caller to hold the channel.
 pub const UNCONFIRMED_PER_CHANNEL_MAX: u64 = 1 << 22;
 
-/// Most publishes and settlements of one transaction.
+/// Maximum number of publishes and settled deliveries in one transaction.
 pub const TRANSACTION_ITEMS_MAX: usize = 1 << 20;

@@ -1,4 +1,7 @@
-//! Dead letters: of what messages die, and the history that they carry.
+//! Dead-lettering: the reasons for it, and the history that a dead letter carries in its headers.
+//!
+//! As in RabbitMQ's `x-death` header, a *death* is one dead-lettering of a message.
+//! [`record_death`] updates the headers, and [`is_cycle`] detects dead-letter cycles.
 
 mod attempts;
 mod history;
@@ -8,22 +11,23 @@ use serde::{Deserialize, Serialize};
 pub use attempts::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, Past, REASON_BYTES_MAX};
 pub use history::{Death, bury, history_bytes, is_cycle};
 
-/// Of what a message died.
+/// Why a message was dead-lettered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeathReason {
     /// A consumer rejected it without requeue.
     Rejected,
-    /// Its time was over.
+    /// Its TTL expired.
     Expired,
-    /// It made room, or found none.
+    /// It was dropped or refused because of a length limit.
     MaxLength,
-    /// It was returned too often.
+    /// It exceeded the delivery limit.
     DeliveryLimit,
 }
 
 impl DeathReason {
-    /// The word in `x-death` and in the headers about the first and last death.
+    /// Returns the name used in the `x-death`, `x-first-death-reason` and `x-last-death-reason`
+    /// headers.
     pub fn name(self) -> &'static str {
         match self {
             DeathReason::Rejected => "rejected",

@@ -1,13 +1,13 @@
-//! The `expiration` property: milliseconds as decimal text.
+//! Parses the `expiration` property, which is a number of milliseconds as decimal text.
 
 use crate::refusal::{ExpirationFault, Refusal, Result};
 use crate::settings::TIME_MS_MAX;
 use crate::time::Millis;
 
-/// Understands the text: an optional sign, digits, nothing else; up to ten years.
+/// Parses an optional sign followed by digits and nothing else. The value may be up to ten years.
 ///
 /// # Errors
-/// `InvalidExpiration`.
+/// `InvalidExpiration` if the text is malformed, negative or too large.
 // rabbitmq docs: ttl, per-message
 pub fn parse(text: &[u8]) -> Result<Millis> {
     let shown = String::from_utf8_lossy(text);

@@ -1,8 +1,43 @@
-//! Flow control: when a queue is overfull, what a publishing channel is made to wait for, which
-//! lever its client can bear, and how memory is metered.
+//! The rules of flow control: when a queue is overfull, how its publishers are made to wait, which
+//! flow signals each client can handle, and how memory is metered.
 //!
-//! Pure: time is an argument, effects come back as values. It must not know sockets, messages'
-//! bytes, or who carries a decision out.
+//! This module is pure: time is an argument, and effects are returned as values. The `broker` crate
+//! executes them.
+//!
+//! # Admission
+//!
+//! A queue may have a capacity in bytes or messages ([`CapacityLimits`]). It is compared with the
+//! queue's *logical size*, which includes unacked messages and those still on their way to the
+//! queue, whether in memory or on disk. The message that exceeds the capacity is still accepted and
+//! makes the queue *overfull*. The queue becomes *underfull* again only at its resume capacity,
+//! which can be lower so that the state does not flap. [`Fullness`] tracks this.
+//!
+//! A message for an overfull queue is *parked*: it waits with its channel, unconfirmed, and the
+//! channel is *held* by that queue. The channel's messages for other queues still pass. Once the
+//! queue is underfull, [`can_admit`] releases parked messages one at a time and counts each before
+//! it considers the next, so a release cannot overshoot the capacity. The one exception is a
+//! message larger than the whole capacity, which would otherwise never fit.
+//!
+//! # Holding a channel
+//!
+//! [`ChannelHold`] escalates in steps. At first, confirms are withheld, and clients that obey
+//! `channel.flow` are asked to pause. When the parked messages outgrow their memory bound, they
+//! spill to disk and the connection is blocked. When the disk bound is reached too, or the hold
+//! times out, new messages are refused. The bounds ([`HoldBounds`]) limit what a client that
+//! ignores every signal can cost, and the timeout keeps two full queues from waiting for each other
+//! forever. A channel can be held for several causes, and resumes only when the last one is gone.
+//!
+//! Not every client library survives every signal: some drop the connection on `channel.flow`, and
+//! some stop sending acks on `connection.blocked`, which would keep the queue from draining.
+//! [`ClientFlow`] therefore chooses the signals once per connection, from the client's properties
+//! and the operator's [`FlowPolicy`].
+//!
+//! # Memory
+//!
+//! Memory use is counted in a tree of [`Meter`]s. Above a meter's high-water mark, messages are
+//! paged out to disk. At its limit, publishers are held, starting with those of queues that use
+//! more than their [`fair_share`]. Producers and consumers have separate shares of the memory, so
+//! consumers can still drain queues while publishers are held.
 
 mod admission;
 mod capacity;
@@ -29,28 +64,30 @@ pub use meter::{Meter, Threshold};
 pub use paging::{Paging, handed_out_part};
 pub use policy::{Levers, LibraryWord, UserWord};
 
-/// Longest time that a message waits for an overfull queue when nobody says more, in milliseconds.
+/// Default for the longest time that a message waits for an overfull queue, in milliseconds.
 // Qpid JMS: qpid.flow_control_wait_failure
 pub const HOLD_TIMEOUT_DEFAULT_MS: u64 = 120_000;
 
-/// Time between two lines about a held channel, in milliseconds.
+/// Default interval between log lines about a held channel, in milliseconds.
 // Qpid JMS: qpid.flow_control_wait_notify_period
 pub const HOLD_NOTIFY_DEFAULT_MS: u64 = 5_000;
 
-/// Time after `channel.flow(false)` in which publishes that were under way come without blame.
+/// Default grace period after `channel.flow(false)`, in milliseconds. Publishes within it may
+/// already have been in flight, so they do not count as ignoring the request.
 // Qpid Broker-J: channel.flowControlEnforcementTimeout
 pub const FLOW_GRACE_DEFAULT_MS: u64 = 5_000;
 
-/// Parked bytes of one channel that stay in memory.
+/// Default limit on one channel's parked bytes in memory.
 pub const PARK_MEMORY_DEFAULT_BYTES: u64 = 4 << 20;
 
-/// Parked bytes of one channel on disk.
+/// Default limit on one channel's parked bytes on disk.
 pub const PARK_SPILL_DEFAULT_BYTES: u64 = 64 << 20;
 
-/// The share of a memory limit above which nothing more is cached, in percent.
+/// Default high-water mark: the percentage of a memory limit above which no more messages are
+/// cached.
 // ActiveMQ: cursorMemoryHighWaterMark
 pub const HIGH_WATER_DEFAULT_PERCENT: u64 = 70;
 
-/// The producers' share of the broker's memory, in percent; consumers have the rest.
+/// Default share of the broker's memory for producers, in percent. Consumers have the rest.
 // ActiveMQ: producerSystemUsagePortion
 pub const PRODUCER_SHARE_DEFAULT_PERCENT: u64 = 60;

@@ -1,13 +1,15 @@
-//! Appending a value that is made where it will lie.
+//! Appends to a `Vec` so that the value is constructed directly in the vector's buffer.
 //!
-//! `Vec::push` takes one that was put together on the stack field by field, and copies it in wide loads. Each of them
-//! waits until the narrow stores before it have reached the cache: that was two fifths of the time of an ack.
+//! With plain `Vec::push`, the value is built on the stack field by field and then copied with wide
+//! loads. Each load stalls until the preceding narrow stores have reached the cache (failed store
+//! forwarding). That took two fifths of the time of an ack.
 
-/// As `list.push(make())`, for what is done once a message.
+/// Equivalent to `list.push(make())`, for code that runs once per message.
 #[inline(always)]
 pub fn push<T>(list: &mut Vec<T>, make: impl FnOnce() -> T) {
     list.reserve(1);
-    // Always so. Said here, `push` has no way left on which the value would have to outlast a call.
+    // Always true. Asserting it removes the reallocation path from `push`, so the value never has
+    // to survive a call on the stack.
     assert!(list.len() < list.capacity());
     list.push(make());
 }

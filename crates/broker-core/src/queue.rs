@@ -1,10 +1,31 @@
-//! All that a queue decides: who gets which message next, what is refused, dropped, returned,
-//! dead-lettered or timed out, and when.
+//! The queue state machine. It decides which consumer gets which message next, and when a message
+//! is refused, dropped, requeued, dead-lettered or timed out.
 //!
-//! One machine serves classic and quorum queues, transient, durable and replicated ones: they
-//! differ in settings and in the driver that carries the effects out. It must not know bytes of
-//! messages, channels' delivery tags, exchanges, clocks, journals or threads. Calls append
-//! [`Effect`]s; the driver performs them in order.
+//! One [`QueueMachine`] serves classic and quorum queues, whether they are transient, durable or
+//! replicated. They differ in their settings and in the *driver*, the code that calls the machine.
+//! The machine does no I/O: each call appends [`Effect`]s, and the driver executes them in order.
+//! It must not know message bytes, delivery tags, exchanges, clocks, journals or threads.
+//!
+//! # Terms
+//!
+//! - An *entry* is a message in a queue. It has an [`EntryId`] and a [`ContentHandle`], which tells
+//!   the driver where the bytes are.
+//! - A *live* message is one that is still in the queue. It is *ready* (waiting for a consumer),
+//!   *unacked* (delivered and not yet settled), *delayed* (requeued, but not deliverable until a
+//!   retry time) or a *pending dead letter* (kept until its dead-letter targets have confirmed).
+//! - To *settle* a delivery is to ack, discard or requeue it. A *return* is a requeue for any
+//!   [`ReturnCause`]; it has nothing to do with `basic.return`.
+//! - The *acquired count* of a message counts all its returns. The *delivery count* counts those
+//!   that go towards the delivery limit.
+//! - A *level* is a message's priority after the queue has applied its default and maximum.
+//!
+//! # Entry points
+//!
+//! [`QueueMachine::enqueue`] adds a message, [`QueueMachine::dispatch`] and [`QueueMachine::get`]
+//! deliver, and [`QueueMachine::settle`] ends deliveries. [`QueueMachine::add_consumer`],
+//! [`QueueMachine::remove_consumer`] and [`QueueMachine::detach`] manage consumers. The driver
+//! calls [`QueueMachine::on_deadline`] at the time that [`QueueMachine::next_deadline`] returns.
+//! Recovery and followers use [`QueueMachine::restore`] and related methods, which apply no rules.
 
 mod batch_delivery;
 mod consumer;
@@ -57,29 +78,32 @@ pub use machine::QueueMachine;
 pub use crate::dead_letter::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, Past, REASON_BYTES_MAX};
 pub use crate::settlement::{DiscardCause, ReturnCause, Settlement};
 
-/// Priority levels of a quorum queue: 0 to 31; higher numbers count as the highest.
+/// The highest priority level of a quorum queue. Levels are 0 to 31, and higher priorities count as
+/// 31.
 // rabbitmq: queues, priorities
 pub const QUORUM_PRIORITY_MAX: u8 = 31;
 
-/// The level of a message in a quorum queue that names none.
+/// The priority level of a message without a `priority` property in a quorum queue.
 // rabbitmq: queues, priorities
 pub const QUORUM_PRIORITY_DEFAULT: u8 = 4;
 
-/// Most deliveries that a consumer of a quorum queue holds when it sets no prefetch.
+/// The prefetch that a quorum queue applies to a consumer that sets none.
 // rabbitmq: basic.qos, quorum queues
 pub const QUORUM_UNLIMITED_PREFETCH: u32 = 2000;
 
-/// Most consumers, and most holders of deliveries, of one queue.
+/// Maximum number of consumers of one queue. Cancelled consumers and `basic.get` channels count too
+/// while they have unacked deliveries.
 pub const CONSUMERS_PER_QUEUE_MAX: usize = 1 << 20;
 
-/// Most dead letters of a queue that wait for the confirms of their targets at one time.
+/// Maximum number of a queue's dead letters that are published and awaiting confirms at one time.
 // rabbitmq: dead_letter_worker_consumer_prefetch
 pub const DEAD_LETTERS_IN_FLIGHT_MAX: usize = 32;
 
-/// How long a dead letter rests that no target took, in milliseconds.
+/// Delay before retrying a dead letter that its targets did not accept, in milliseconds.
 // rabbitmq: dead_letter_worker_publisher_confirm_timeout
 pub const DEAD_LETTER_RETRY_MS: u64 = 180_000;
 
-/// Most messages that one call expires, times out or drops, so that a queue's lock is held
-/// shortly. What is left keeps [`QueueMachine::next_deadline`] in the past.
+/// Maximum number of messages that one call expires, times out or drops, so that the queue's lock
+/// is held only briefly. While work remains, [`QueueMachine::next_deadline`] returns a time in the
+/// past.
 pub const WORK_PER_CALL_MAX: u32 = 4096;

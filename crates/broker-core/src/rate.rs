@@ -1,22 +1,22 @@
-//! How often something may happen in a second: each happening takes a place in time, and is told
-//! how long its place is away. Knows no clock: the time is given.
+//! A rate limiter. Each event reserves the next free time slot and learns how long it has to wait
+//! for it. The caller passes in the time.
 
 use std::num::NonZeroU64;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// A gate that lets so many through in a second, a second's worth of them at once.
+/// Limits events to a rate per second, and allows a burst of one second's worth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RateGate {
-    /// When the next place begins, in microseconds.
+    /// The start of the next free slot, in microseconds.
     next_us: u64,
 }
 
 impl RateGate {
-    /// Takes the next place; answers how long it is away, in microseconds. Takes none and answers
-    /// `None` if it is further away than `wait_us_max`.
+    /// Reserves the next slot and returns the wait until it starts, in microseconds. Returns
+    /// `None`, and reserves nothing, if the wait would exceed `wait_us_max`.
     pub fn enter(&mut self, now_us: u64, per_second: NonZeroU64, wait_us_max: u64) -> Option<u64> {
-        // A gate that stood open for longer is no fuller than a second's worth.
+        // Idle time accumulates at most one second's worth of burst.
         let begin_us = self.next_us.max(now_us.saturating_sub(SECOND_US));
         let wait_us = begin_us.saturating_sub(now_us);
         if wait_us > wait_us_max {
@@ -26,8 +26,8 @@ impl RateGate {
         Some(wait_us)
     }
 
-    /// Takes as many places as `amount`, whatever the wait; answers how long the place behind them
-    /// is away, in microseconds. What is further away than `wait_us_max` is forgotten.
+    /// Reserves `amount` slots unconditionally, and returns the wait until the slot after them, in
+    /// microseconds. Debt beyond `wait_us_max` is dropped.
     pub fn charge(
         &mut self,
         now_us: u64,
@@ -47,7 +47,8 @@ impl RateGate {
         wait_us.min(wait_us_max)
     }
 
-    /// Whether nobody waits and a second's worth may enter: the gate need not be remembered.
+    /// Returns whether nothing is waiting and a full burst is available. An idle limiter is
+    /// equivalent to a new one and can be dropped.
     pub fn is_at_rest(&self, now_us: u64) -> bool {
         self.next_us.saturating_add(SECOND_US) <= now_us
     }

@@ -3,15 +3,15 @@
 /// How a delivery ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Settlement {
-    /// Done with it.
+    /// The client acknowledged the message.
     Ack,
-    /// Not wanted: dead-letter or drop it.
+    /// The client rejected the message without requeue. It is dead-lettered or dropped.
     Discard(DiscardCause),
-    /// Put it back.
+    /// The message goes back to its queue.
     Requeue(ReturnCause),
 }
 
-/// Which method discarded a delivery: a reject counts as a failure, a nack does not.
+/// The method that discarded a delivery. A reject counts as a failure, and a nack does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DiscardCause {
     /// `basic.nack`.
@@ -20,7 +20,7 @@ pub enum DiscardCause {
     Reject,
 }
 
-/// Why a delivery comes back.
+/// Why a delivery is requeued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReturnCause {
     /// `basic.nack` with requeue.
@@ -29,7 +29,7 @@ pub enum ReturnCause {
     Reject,
     /// `basic.recover`.
     Recover,
-    /// It was not settled in time.
+    /// The consumer timeout expired.
     Timeout,
     /// Its channel was closed.
     ChannelClosed,
@@ -40,7 +40,7 @@ pub enum ReturnCause {
 }
 
 impl ReturnCause {
-    /// Whether RabbitMQ 4.3 calls it a failure of the message.
+    /// Returns whether RabbitMQ 4.3 counts this cause as a failed delivery.
     // rabbitmq: quorum, delivery counting
     pub fn is_failure(self) -> bool {
         match self {

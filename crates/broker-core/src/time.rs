@@ -1,4 +1,5 @@
-//! Time as the rules see it: a number that the shell read from a clock. Never reads one itself.
+//! Time values for the rules. The caller reads the clock and passes the result in; this crate never
+//! reads one.
 
 use std::ops::Add;
 
@@ -10,19 +11,19 @@ use serde::{Deserialize, Serialize};
 )]
 pub struct Timestamp(pub u64);
 
-/// A span of milliseconds.
+/// A duration in milliseconds.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Millis(pub u64);
 
 impl Timestamp {
-    /// Whole seconds since the epoch, as AMQP timestamps count.
+    /// Returns the whole seconds since the epoch, the unit of AMQP timestamps.
     pub fn seconds(self) -> u64 {
         self.0 / 1000
     }
 
-    /// The span from `earlier` to here, zero when the clock went backwards.
+    /// Returns the time elapsed since `earlier`, or zero if the clock went backwards.
     pub fn since(self, earlier: Timestamp) -> Millis {
         Millis(self.0.saturating_sub(earlier.0))
     }

@@ -1,8 +1,8 @@
-//! Publisher confirms: how many targets each publish still waits for, and which confirms may be
-//! sent as one.
+//! Publisher confirms: tracks how many targets each publish is still waiting for, and merges
+//! confirms into `multiple` frames.
 //!
-//! Publishes are kept as runs of consecutive numbers that wait for the same, so that a batch
-//! costs what one publish costs, and a run that is settled out of order leaves nothing behind.
+//! Publishes are stored as runs of consecutive sequence numbers in the same state. A batch
+//! therefore costs as much as one publish, and a run that completes out of order retains no memory.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,13 +12,14 @@ use super::UNCONFIRMED_PER_CHANNEL_MAX;
 /// What one target did with a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
-    /// It keeps its promise: stored, replicated, or expired and dropped by a rule.
+    /// The target has met its guarantee: the message is stored or replicated, or it expired or was
+    /// dropped by a rule.
     Stored,
-    /// It refused the message or lost it.
+    /// The target refused the message or lost it.
     Rejected,
 }
 
-/// What the publisher is told.
+/// The method that is sent to the publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Confirm {
     /// `basic.ack`
@@ -30,15 +31,16 @@ pub enum Confirm {
 /// One confirm frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfirmRun {
-    /// The delivery tag.
+    /// The frame's delivery tag.
     pub up_to: u64,
-    /// Whether it stands for all unconfirmed publishes up to it.
+    /// Whether the frame covers all unconfirmed publishes up to that tag.
     pub multiple: bool,
     /// Ack or nack.
     pub confirm: Confirm,
 }
 
-/// Consecutive publishes that wait for the same. Keyed by the first number.
+/// Consecutive publishes that wait for the same number of targets and have the same outcome so far.
+/// Keyed by the first sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Waiting {
     last: u64,
@@ -55,7 +57,7 @@ struct Done {
 
 /// The unconfirmed publishes of a channel in confirm mode, numbered from 1.
 ///
-/// A batch that is settled in order costs O(1) amortised, however long it is; out of order O(log n).
+/// Completing a batch of any length takes amortised O(1) time in order, and O(log n) out of order.
 #[derive(Debug, Default)]
 pub struct Confirms {
     last_number: u64,
@@ -66,43 +68,46 @@ pub struct Confirms {
 }
 
 impl Confirms {
-    /// No publish yet.
+    /// Creates the state of a channel that has not published yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Publishes whose confirm has not been taken.
+    /// Returns the number of publishes whose confirm [`Self::take`] has not yet returned.
     pub fn open(&self) -> u64 {
         self.open
     }
 
-    /// Publishes so far.
+    /// Returns the number of publishes so far.
     pub fn published(&self) -> u64 {
         self.last_number
     }
 
-    /// Publishes whose nack has been taken.
+    /// Returns the number of publishes for which [`Self::take`] has returned a nack.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// Whether `UNCONFIRMED_PER_CHANNEL_MAX` is reached: hold the publisher.
+    /// Returns whether `UNCONFIRMED_PER_CHANNEL_MAX` is reached, in which case the caller should
+    /// hold the publisher.
     pub fn is_full(&self) -> bool {
         self.open >= UNCONFIRMED_PER_CHANNEL_MAX
     }
 
-    /// The smallest number that still waits for a target.
+    /// Returns the smallest sequence number that is still waiting for a target.
     pub fn oldest_waiting(&self) -> Option<u64> {
         self.waiting.first_key_value().map(|(first, _)| *first)
     }
 
-    /// Numbers a publish that goes to so many targets; with none it is done at once.
+    /// Registers a publish that goes to this many targets, and returns its sequence number. With no
+    /// targets it is complete at once.
     // rabbitmq: confirm.select
     pub fn publish(&mut self, targets: u32) -> u64 {
         self.publish_run(1, targets)
     }
 
-    /// Numbers `count` publishes, at least one, each of which goes to so many targets. Answers the first number.
+    /// Registers `count` publishes (at least one) that each go to this many targets. Returns the
+    /// first sequence number.
     #[inline]
     pub fn publish_run(&mut self, count: u64, targets: u32) -> u64 {
         let (number, last) = (self.last_number + 1, self.last_number + count);
@@ -130,12 +135,13 @@ impl Confirms {
         number
     }
 
-    /// One target of this publish has answered. Numbers that do not wait are ignored.
+    /// Records the outcome from one target of this publish. Numbers that are not waiting are
+    /// ignored.
     pub fn settled(&mut self, number: u64, verdict: Verdict) {
         self.settled_range(number..=number, verdict);
     }
 
-    /// One target of each of these publishes has answered.
+    /// Records the outcome from one target of each of these publishes.
     pub fn settled_range(&mut self, numbers: RangeInclusive<u64>, verdict: Verdict) {
         let (mut from, to) = numbers.into_inner();
         while from <= to {
@@ -182,7 +188,7 @@ impl Confirms {
             .map(|(first, run)| (*first, *run))
     }
 
-    /// Takes a part out of a run; what is left of it stays.
+    /// Removes a subrange from a run and keeps the parts before and after it.
     fn cut(&mut self, first: u64, run: Waiting, part_first: u64, part_last: u64) {
         if part_first == first {
             self.waiting.remove(&first);
@@ -200,7 +206,7 @@ impl Confirms {
         }
     }
 
-    /// Puts a run back, joined to its elder neighbour when both wait for the same.
+    /// Inserts a run, merging it with the preceding run if they are adjacent and in the same state.
     fn keep(&mut self, first: u64, run: Waiting) {
         let elder = self.waiting.range_mut(..first).next_back();
         if let Some((_, elder)) = elder
@@ -228,10 +234,10 @@ impl Confirms {
         });
     }
 
-    /// Appends the confirms that can be sent, in the order to send them.
+    /// Appends the confirms that can be sent, in the order in which to send them.
     ///
-    /// Below the smallest number that waits one frame stands for all neighbours of one verdict;
-    /// above it each number has its own.
+    /// Below the smallest waiting number, one `multiple` frame covers neighbouring publishes with
+    /// the same outcome. Above it, each publish needs its own frame.
     // rabbitmq: confirms, multiple
     pub fn take(&mut self, runs: &mut Vec<ConfirmRun>) {
         if self.done.is_empty() {
@@ -263,7 +269,7 @@ impl Confirms {
         self.done.shrink_to(1024);
     }
 
-    /// Runs that are kept.
+    /// Returns the number of stored runs.
     #[cfg(test)]
     pub(super) fn runs(&self) -> usize {
         self.waiting.len() + self.done.len()

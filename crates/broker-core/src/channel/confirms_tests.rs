@@ -1,4 +1,5 @@
-//! Confirms against a plain list, and the shapes of frames that the protocol page names.
+//! Tests `Confirms` against a simple model, and checks the confirm frames that the protocol page
+//! specifies.
 
 use std::collections::BTreeMap;
 
@@ -130,7 +131,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a client makes of confirm frames.
+/// Interprets a confirm frame as a client would.
 fn receive(unconfirmed: &mut BTreeMap<u64, ()>, run: ConfirmRun) -> Vec<(u64, Confirm)> {
     let numbers: Vec<u64> = match run.multiple {
         true => unconfirmed
@@ -157,7 +158,7 @@ proptest! {
         steps in prop::collection::vec(step(), 1..120)
     ) {
         let mut confirms = Confirms::new();
-        // Naively: number, targets that are left, whether one rejected.
+        // The model maps a sequence number to its remaining targets and whether any rejected it.
         let mut model: BTreeMap<u64, (u32, bool)> = BTreeMap::new();
         let mut unconfirmed = BTreeMap::new();
         for step in steps {

@@ -1,11 +1,11 @@
-//! The mode of a channel, and its `basic.qos`.
+//! The mode of a channel, and its `basic.qos` setting.
 
 use crate::refusal::Refusal;
 
-/// Whether the channel confirms publishes, collects them in transactions, or neither.
+/// Whether the channel uses publisher confirms, transactions or neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ChannelMode {
-    /// As it was opened.
+    /// Neither. This is the mode of a new channel.
     #[default]
     Plain,
     /// After `confirm.select`.
@@ -15,7 +15,7 @@ pub enum ChannelMode {
 }
 
 impl ChannelMode {
-    /// `confirm.select`; again is fine.
+    /// Handles `confirm.select`, which may be repeated.
     // rabbitmq: confirm.select
     pub fn select_confirm(&mut self) -> Result<(), Refusal> {
         if *self == ChannelMode::Tx {
@@ -25,7 +25,7 @@ impl ChannelMode {
         Ok(())
     }
 
-    /// `tx.select`; again is fine.
+    /// Handles `tx.select`, which may be repeated.
     // rabbitmq: tx.select
     pub fn select_tx(&mut self) -> Result<(), Refusal> {
         if *self == ChannelMode::Confirm {
@@ -35,7 +35,7 @@ impl ChannelMode {
         Ok(())
     }
 
-    /// Whether `tx.commit` and `tx.rollback` are allowed.
+    /// Checks that `tx.commit` and `tx.rollback` are allowed.
     // rabbitmq: tx.commit
     pub fn check_tx(self) -> Result<(), Refusal> {
         match self {
@@ -45,14 +45,14 @@ impl ChannelMode {
     }
 }
 
-/// What `basic.qos` has set: for consumers that start later.
+/// The prefetch set by `basic.qos`. It applies to consumers that start afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Prefetch {
     count: u16,
 }
 
 impl Prefetch {
-    /// `basic.qos`. A global limit counts per consumer, like any other.
+    /// Handles `basic.qos`. A global limit applies per consumer, like any other.
     // rabbitmq: basic.qos
     pub fn set(&mut self, prefetch_size: u32, prefetch_count: u16) -> Result<(), Refusal> {
         if prefetch_size != 0 {
@@ -62,7 +62,7 @@ impl Prefetch {
         Ok(())
     }
 
-    /// Most unsettled deliveries of a consumer that starts; 0 is no limit.
+    /// Returns the maximum number of unacked deliveries for a new consumer. 0 means no limit.
     pub fn count(self) -> u16 {
         self.count
     }

@@ -1,12 +1,12 @@
-//! What a transactional channel holds back until it commits.
+//! Buffers the publishes and settlements of a transactional channel until it commits.
 
 use super::TRANSACTION_ITEMS_MAX;
 use super::unacked::{Resolved, Unacked, Unsettled};
 use crate::queue::Settlement;
 use crate::refusal::Refusal;
 
-/// The publishes (`P`) and settlements of the open transaction. There is always one on a
-/// transactional channel; it begins when the last one ends.
+/// The publishes (`P`) and settlements of the open transaction. A transactional channel always has
+/// one: the next begins when the previous one ends.
 // amqp 1.9
 #[derive(Debug)]
 pub struct Transaction<P, K> {
@@ -15,12 +15,13 @@ pub struct Transaction<P, K> {
     settled: usize,
 }
 
-/// What a commit carries out: publishes first, then settlements, each in order.
+/// The work of a commit. The caller executes the publishes first and then the settlements, each in
+/// order.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TransactionParts<P, K> {
-    /// In order of publish.
+    /// The publishes, in order of arrival.
     pub publishes: Vec<P>,
-    /// In order of arrival.
+    /// The settlements, in order of arrival.
     pub settlements: Vec<(Settlement, Vec<Unsettled<K>>)>,
 }
 
@@ -35,35 +36,35 @@ impl<P, K> Default for Transaction<P, K> {
 }
 
 impl<P, K: Copy + Ord> Transaction<P, K> {
-    /// An empty transaction.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Publishes and settled deliveries that are held back.
+    /// Returns the number of buffered publishes and settled deliveries.
     pub fn len(&self) -> usize {
         self.publishes.len() + self.settled
     }
 
-    /// Whether nothing is held back.
+    /// Returns whether nothing is buffered.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Holds a publish back.
+    /// Buffers a publish.
     ///
     /// # Errors
-    /// `TableFull` at `TRANSACTION_ITEMS_MAX`.
+    /// `TableFull` if the transaction would exceed `TRANSACTION_ITEMS_MAX`.
     pub fn publish(&mut self, publish: P) -> Result<(), Refusal> {
         self.check_room(1)?;
         self.publishes.push(publish);
         Ok(())
     }
 
-    /// Holds a settlement back. Its tags are unknown from here on.
+    /// Buffers a settlement. Its delivery tags count as unknown from now on.
     ///
     /// # Errors
-    /// `TableFull` at `TRANSACTION_ITEMS_MAX`.
+    /// `TableFull` if the transaction would exceed `TRANSACTION_ITEMS_MAX`.
     pub fn settle(&mut self, how: Settlement, resolved: &mut Resolved<K>) -> Result<(), Refusal> {
         self.check_room(resolved.items().len())?;
         let items = resolved.take();
@@ -74,7 +75,7 @@ impl<P, K: Copy + Ord> Transaction<P, K> {
         Ok(())
     }
 
-    /// The publishes that are held, oldest first.
+    /// Returns the buffered publishes, oldest first.
     pub fn publishes(&self) -> &[P] {
         &self.publishes
     }
@@ -90,7 +91,7 @@ impl<P, K: Copy + Ord> Transaction<P, K> {
         })
     }
 
-    /// `tx.commit`: hands everything out and begins anew.
+    /// Handles `tx.commit`: returns everything that was buffered and starts a new transaction.
     pub fn commit(&mut self) -> TransactionParts<P, K> {
         self.settled = 0;
         TransactionParts {
@@ -99,8 +100,8 @@ impl<P, K: Copy + Ord> Transaction<P, K> {
         }
     }
 
-    /// `tx.rollback`: publishes are dropped, settled deliveries are out again; nothing is
-    /// requeued. Begins anew.
+    /// Handles `tx.rollback` and starts a new transaction. Settled deliveries become unacked again,
+    /// and nothing is requeued. Returns the publishes for the caller to drop.
     pub fn rollback(&mut self, unacked: &mut Unacked<K>) -> Vec<P> {
         let TransactionParts {
             publishes,

@@ -1,4 +1,7 @@
-//! Delivery tags: which message of which queue each stands for, until it is settled.
+//! Maps a channel's delivery tags to their queues and messages until they are settled.
+//!
+//! A tag is *outstanding* from its delivery until the client settles it. It is *withdrawn* if the
+//! queue has requeued the message in the meantime, as it does after a consumer timeout.
 
 use std::collections::VecDeque;
 
@@ -6,43 +9,43 @@ use super::UNACKED_PER_CHANNEL_MAX;
 use crate::queue::{ConsumerId, EntryId};
 use crate::refusal::Refusal;
 
-/// A delivery within its channel. Counted from 1; deliveries and fetched messages share the
-/// count.
+/// Identifies a delivery within its channel. Tags start at 1, and `basic.deliver` and `basic.get`
+/// share the sequence.
 // amqp 1.8.3.13
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeliveryTag(pub u64);
 
-/// A delivery that was out, to be settled with its queue.
+/// A delivery that still has to be settled with its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unsettled<K> {
-    /// Its number in the channel.
+    /// The delivery's tag on the channel.
     pub tag: DeliveryTag,
-    /// Its queue.
+    /// The queue that it came from.
     pub queue: K,
-    /// Its number in the queue.
+    /// The message's id in that queue.
     pub entry: EntryId,
-    /// Who got it; none for a fetched message.
+    /// The consumer that received it. `None` for `basic.get`.
     pub consumer: Option<ConsumerId>,
 }
 
-/// Slots that an emptied table keeps.
+/// Capacity, in slots, that an emptied table keeps.
 const KEPT_SLOTS: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Slot {
     Out,
-    /// The queue has taken the message back; settling the tag is allowed and changes nothing.
+    /// The queue has requeued the message. Settling the tag is allowed and has no effect.
     Withdrawn,
     Settled,
 }
 
-/// The tags of a channel that are not settled. `K` names a queue.
+/// The unsettled delivery tags of a channel. `K` identifies a queue.
 ///
-/// Settling in the order of delivery, or near it, costs O(1) amortised; any other single tag
-/// O(log n). Memory follows what is out, even when the oldest stays out for ever.
+/// Settling in or near delivery order takes amortised O(1) time, and any other single tag O(log n).
+/// Memory use is proportional to the outstanding tags, even if the oldest is never settled.
 #[derive(Debug)]
 pub struct Unacked<K> {
-    /// By tag, with settled ones in between; the first is never a settled one.
+    /// Sorted by tag. Settled slots may remain in between, but never at the front.
     slots: VecDeque<(Unsettled<K>, Slot)>,
     settled: usize,
     withdrawn: usize,
@@ -61,32 +64,34 @@ impl<K> Default for Unacked<K> {
 }
 
 impl<K: Copy + Ord> Unacked<K> {
-    /// Nothing is out.
+    /// Creates an empty table.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Deliveries that are out, withdrawn ones included.
+    /// Returns the number of outstanding tags, including withdrawn ones.
     pub fn len(&self) -> usize {
         self.slots.len() - self.settled
     }
 
-    /// Deliveries that the client has in hand: those that are out and were not withdrawn.
+    /// Returns the number of outstanding tags that are not withdrawn: the deliveries that the
+    /// client still holds.
     pub fn in_hand(&self) -> usize {
         self.len() - self.withdrawn
     }
 
-    /// Whether nothing is out.
+    /// Returns whether no tag is outstanding.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether `UNACKED_PER_CHANNEL_MAX` is reached: pause the channel's consumers.
+    /// Returns whether `UNACKED_PER_CHANNEL_MAX` is reached, in which case the caller should pause
+    /// the channel's consumers.
     pub fn is_full(&self) -> bool {
         self.len() >= UNACKED_PER_CHANNEL_MAX
     }
 
-    /// A delivery goes out that must be settled.
+    /// Registers a delivery that must be settled, and returns its tag.
     pub fn push(&mut self, queue: K, entry: EntryId, consumer: Option<ConsumerId>) -> DeliveryTag {
         let tag = self.pass();
         self.slots.push_back((
@@ -101,18 +106,18 @@ impl<K: Copy + Ord> Unacked<K> {
         tag
     }
 
-    /// A delivery goes out that needs no ack: it takes a tag, and the tag is unknown afterwards.
+    /// Allocates a tag without tracking it, for a no-ack delivery. Settling that tag is an error.
     pub fn pass(&mut self) -> DeliveryTag {
         self.last_tag += 1;
         DeliveryTag(self.last_tag)
     }
 
-    /// Settles one tag, or with `multiple` all up to and including it, where 0 means all. What
-    /// has to be told to the queues is added to `resolved`.
+    /// Settles one tag or, with `multiple`, all tags up to and including it, where 0 means all. The
+    /// deliveries to settle with their queues are appended to `resolved`.
     ///
     /// # Errors
-    /// `UnknownDeliveryTag` when the tag is not out: never given, settled before, or 0 without
-    /// `multiple`. Nothing has changed then.
+    /// `UnknownDeliveryTag` if the tag is not outstanding: it was never issued, is already settled,
+    /// or is 0 without `multiple`. Nothing changes in that case.
     // amqp 1.8.3.13; rabbitmq: ack, nack, reject
     pub fn settle(
         &mut self,
@@ -142,7 +147,7 @@ impl<K: Copy + Ord> Unacked<K> {
         Ok(())
     }
 
-    /// Everything that is out, in order: the channel recovers or ends.
+    /// Removes all outstanding tags, in order, for `basic.recover` or when the channel closes.
     pub fn take_all(&mut self, resolved: &mut Resolved<K>) {
         self.settle_front(self.slots.len(), resolved);
     }
@@ -150,7 +155,7 @@ impl<K: Copy + Ord> Unacked<K> {
     fn position(&self, tag: u64) -> Option<usize> {
         let first = self.slots.front()?.0.tag.0;
         let latest = usize::try_from(tag.checked_sub(first)?).ok()?;
-        // Tags are dense until settled ones are squeezed out or passed.
+        // Tags are dense unless settled slots were compacted away or no-ack deliveries used some.
         let at = match self.slots.get(latest) {
             Some((slot, _)) if slot.tag.0 == tag => latest,
             _ => self
@@ -190,7 +195,7 @@ impl<K: Copy + Ord> Unacked<K> {
         self.tidy();
     }
 
-    /// Lets memory follow what is out.
+    /// Drops settled slots and frees unused capacity.
     #[inline]
     fn tidy(&mut self) {
         if self.settled > 0 {
@@ -202,7 +207,7 @@ impl<K: Copy + Ord> Unacked<K> {
         }
     }
 
-    /// Those at the front, and all of them when they outnumber the others.
+    /// Drops the settled slots at the front, and all settled slots if they outnumber the others.
     #[inline(never)]
     fn drop_settled(&mut self) {
         while let Some((_, Slot::Settled)) = self.slots.front() {
@@ -215,9 +220,9 @@ impl<K: Copy + Ord> Unacked<K> {
         }
     }
 
-    /// The queue has taken these messages back. Their tags may still be settled, which then
-    /// changes nothing; they count as out until then. Costs a pass over what is out, up to the last
-    /// of them.
+    /// Marks the tags of messages that the queue has requeued as withdrawn, and returns how many
+    /// there were. They stay outstanding until the client settles them, which then has no effect.
+    /// Costs a pass over the outstanding tags up to the last match.
     // rabbitmq: consumer timeout, late acks
     pub fn withdraw(&mut self, queue: K, entries: &[EntryId]) -> usize {
         let mut wanted = entries.to_vec();
@@ -237,20 +242,21 @@ impl<K: Copy + Ord> Unacked<K> {
         withdrawn
     }
 
-    /// What a tag stands for, if it is out.
+    /// Returns the delivery with this tag, if it is outstanding and not withdrawn.
     pub fn peek(&self, tag: u64) -> Option<&Unsettled<K>> {
         let (unsettled, slot) = &self.slots[self.position(tag)?];
         (*slot == Slot::Out).then_some(unsettled)
     }
 
-    /// The tag that a message of a queue went out with. Costs a pass over what is out before it.
+    /// Returns the tag with which a queue's message was delivered. Costs a pass over the
+    /// outstanding tags before it.
     pub fn tag_of(&self, queue: K, entry: EntryId) -> Option<DeliveryTag> {
         let mut out = self.iter();
         let found = out.find(|unsettled| unsettled.queue == queue && unsettled.entry == entry)?;
         Some(found.tag)
     }
 
-    /// A rolled back transaction gives settled deliveries back: they are out again.
+    /// Makes the deliveries that a rolled-back transaction had settled outstanding again.
     // amqp tx.rollback
     pub fn restore(&mut self, unsettled: impl IntoIterator<Item = Unsettled<K>>) {
         let mut slots: Vec<_> = std::mem::take(&mut self.slots).into();
@@ -265,7 +271,7 @@ impl<K: Copy + Ord> Unacked<K> {
         self.slots = slots.into();
     }
 
-    /// The deliveries that are out, by tag.
+    /// Returns the outstanding deliveries that are not withdrawn, in tag order.
     pub fn iter(&self) -> impl Iterator<Item = &Unsettled<K>> {
         self.slots
             .iter()
@@ -273,14 +279,15 @@ impl<K: Copy + Ord> Unacked<K> {
             .map(|(unsettled, _)| unsettled)
     }
 
-    /// Slots that are allocated.
+    /// Returns the number of allocated slots.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
         self.slots.capacity()
     }
 }
 
-/// What a settlement means to the queues. To be used again and again.
+/// The deliveries that a settlement covers, to be passed on to their queues. Reuse one value to
+/// avoid allocations.
 #[derive(Clone, Debug)]
 pub struct Resolved<K> {
     items: Vec<Unsettled<K>>,
@@ -299,28 +306,28 @@ impl<K> Default for Resolved<K> {
 }
 
 impl<K: Copy + Ord> Resolved<K> {
-    /// Nothing.
+    /// Creates an empty value.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What was settled, by tag until `by_queue` has grouped it.
+    /// Returns the settled deliveries. They are in tag order until `by_queue` groups them.
     pub fn items(&self) -> &[Unsettled<K>] {
         &self.items
     }
 
-    /// The queues of those settled tags that were withdrawn before, once for each tag.
+    /// Returns the queue of each settled tag that had been withdrawn, one entry per tag.
     pub fn late(&self) -> &[K] {
         &self.late
     }
 
-    /// Takes the items out.
+    /// Removes and returns the settled deliveries, and clears the late ones.
     pub fn take(&mut self) -> Vec<Unsettled<K>> {
         self.late.clear();
         std::mem::take(&mut self.items)
     }
 
-    /// Forgets all of it and keeps the memory of a usual settlement.
+    /// Clears the contents, keeping enough capacity for a typical settlement.
     pub fn clear(&mut self) {
         self.items.clear();
         self.ids.clear();
@@ -330,10 +337,11 @@ impl<K: Copy + Ord> Resolved<K> {
         self.late.shrink_to(1024);
     }
 
-    /// Each queue once, with its messages by tag: what `QueueMachine::settle` takes.
+    /// Returns each queue once, with its message ids in tag order, as `QueueMachine::settle` takes
+    /// them.
     pub fn by_queue(&mut self) -> impl Iterator<Item = (K, &[EntryId])> {
         if !self.items.is_sorted_by_key(|item| item.queue) {
-            // Stable, so that the messages of a queue stay in order of their tags.
+            // The sort is stable, so each queue's messages stay in tag order.
             self.items.sort_by_key(|item| item.queue);
         }
         self.ids.clear();

@@ -1,4 +1,4 @@
-//! Delivery tags against a plain list, and the tag rules of the protocol page.
+//! Tests `Unacked` against a simple model, and checks the delivery tag rules of the protocol page.
 
 use std::collections::BTreeMap;
 
@@ -137,7 +137,7 @@ proptest! {
     #[test]
     fn tags_resolve_as_in_a_plain_list(steps in prop::collection::vec(step(), 1..300)) {
         let mut unacked = Unacked::new();
-        // Naively: tag to queue, entry and whether it is withdrawn.
+        // The model maps a tag to its queue, its entry and whether it is withdrawn.
         let mut model: BTreeMap<u64, (u8, u64, bool)> = BTreeMap::new();
         let mut last_tag = 0;
         for step in steps {

@@ -8,23 +8,23 @@ use crate::names::ConsumerTag;
 use crate::settlement::{DiscardCause, ReturnCause};
 use crate::time::Timestamp;
 
-/// Attempts of a message that are remembered, the last ones.
+/// Maximum number of delivery attempts recorded per message. The most recent ones are kept.
 pub const ATTEMPTS_KEPT_MAX: usize = 8;
 
-/// Bytes of an application's reason.
+/// Maximum length of an application's reason, in bytes.
 pub const REASON_BYTES_MAX: usize = 1024;
 
 /// How one delivery of a message ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AttemptEnd {
-    /// It came back.
+    /// The message was requeued.
     Returned(ReturnCause),
-    /// It was not wanted.
+    /// The client rejected the message without requeue.
     Discarded(DiscardCause),
 }
 
 impl AttemptEnd {
-    /// The word in dead letters.
+    /// Returns the name used in the `x-death-attempts` header.
     pub fn name(self) -> &'static str {
         match self {
             AttemptEnd::Returned(ReturnCause::Nack) => "nack",
@@ -43,22 +43,22 @@ impl AttemptEnd {
 /// One delivery of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// When it was handed out.
+    /// When the message was delivered.
     pub since: Timestamp,
-    /// When it ended.
+    /// When the delivery ended.
     pub until: Timestamp,
-    /// How.
+    /// How the delivery ended.
     pub end: AttemptEnd,
 }
 
-/// What a message went through, as its dead letter tells it.
+/// The recent deliveries of a message, which its dead letter reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Past {
-    /// The last attempts, oldest first; at most `ATTEMPTS_KEPT_MAX`.
+    /// The most recent attempts, oldest first. There are at most `ATTEMPTS_KEPT_MAX`.
     pub attempts: SmallVec<[Attempt; 2]>,
-    /// The consumer of the last one; none when it was fetched.
+    /// The consumer of the last attempt. `None` if that was a `basic.get`.
     pub consumer: Option<ConsumerTag>,
-    /// What the application said of it; at most `REASON_BYTES_MAX`.
+    /// The reason that the application gave, at most `REASON_BYTES_MAX` bytes long.
     pub reason: Option<Arc<str>>,
 }
 

@@ -1,8 +1,9 @@
-//! The death history in a message's headers: written by the broker when a message dies, read to
-//! tell cycles.
+//! The death history in a message's headers. The broker writes it when it dead-letters the message,
+//! and reads it to detect cycles.
 //!
-//! A history counts only if a broker wrote it; the stored message carries that as a flag, since
-//! publishers may send headers of the same names. Theirs are replaced at the first real death.
+//! Publishers may send headers with the same names, so a history is trusted only if the broker
+//! wrote it. The stored message has a flag for that. A publisher's headers are replaced when the
+//! message is first dead-lettered.
 // rabbitmq docs: dead letter exchanges
 
 use amqp::{Properties, PropertiesBuilder, Table, TableError, Value};
@@ -14,38 +15,38 @@ use crate::time::Timestamp;
 const HISTORY: &str = "x-death";
 const CARBON_COPY: &str = "CC";
 
-/// The consumer that had the message last.
+/// The header for the last consumer that received the message.
 const CONSUMER: &str = "x-death-consumer";
-/// When and how its last deliveries ended.
+/// The header for when and how the last deliveries ended.
 const ATTEMPTS: &str = "x-death-attempts";
-/// What the application said of it.
+/// The header for the reason that the application gave.
 const APPLICATION_REASON: &str = "x-death-application-reason";
 
-/// What happened to a message, as its history tells it.
+/// One dead-lettering of a message, to be recorded in its headers.
 #[derive(Clone, Copy, Debug)]
 pub struct Death<'a> {
-    /// The queue that it died in.
+    /// The queue from which it is dead-lettered.
     pub queue: &'a str,
-    /// Of what.
+    /// Why it is dead-lettered.
     pub reason: DeathReason,
-    /// When.
+    /// When it is dead-lettered.
     pub at: Timestamp,
-    /// The exchange that it was published to before.
+    /// The exchange to which it had been published.
     pub exchange: &'a str,
-    /// The key that it was published with before.
+    /// The routing key with which it had been published.
     pub routing_key: &'a [u8],
-    /// Whether the carbon copies in its headers were keys of it as well: not after a dead-letter
+    /// Whether the keys in its `CC` header were also routing keys. False once a dead-letter routing
     /// key has replaced them.
     pub copies_count: bool,
-    /// What it went through in the queue, if anything is known.
+    /// Its delivery history in the queue, if any is known.
     pub past: Option<&'a Past>,
 }
 
-/// The property block of a message after a death: its history brought up to date, its expiration
-/// taken away so that it does not expire again by it.
+/// Returns the message's encoded properties with this death added to the history. The `expiration`
+/// property is removed, so that the message does not expire by it again.
 ///
 /// # Errors
-/// The headers of the block cannot be read.
+/// Fails if the headers cannot be decoded.
 pub fn bury(
     properties: Properties<'_>,
     history_is_ours: bool,
@@ -71,7 +72,7 @@ pub fn bury(
     Ok(edited.without_expiration().build())
 }
 
-/// All headers that a broker writes when a message dies.
+/// All headers that the broker writes when it dead-letters a message.
 const ALL: [&str; 10] = [
     HISTORY,
     CONSUMER,
@@ -91,7 +92,7 @@ fn forget_history(headers: &mut Table) {
     }
 }
 
-/// Octets of a property block that its death history takes.
+/// Returns how many bytes of the encoded properties belong to the death history.
 pub fn history_bytes(properties: Properties<'_>) -> usize {
     let is_history = |name: &[u8]| ALL.iter().any(|ours| ours.as_bytes() == name);
     properties
@@ -99,7 +100,8 @@ pub fn history_bytes(properties: Properties<'_>) -> usize {
         .map_or(0, |headers| Table::octets_of(headers, is_history))
 }
 
-/// Headers of this broker: they tell of the queue in which the message was handed out last.
+/// Writes this broker's own headers, which describe the deliveries by the last queue that delivered
+/// the message.
 fn tell(headers: &mut Table, past: &Past) {
     let attempts = past.attempts.iter().map(|attempt| {
         let mut table = Table::default();
@@ -140,8 +142,8 @@ fn mark(headers: &mut Table, which: &str, death: &Death<'_>, again: bool) {
     }
 }
 
-/// The event of this queue and reason, counted up and taken out of the history; a fresh one if
-/// there is none.
+/// Removes the `x-death` entry for this queue and reason, and returns it with its count
+/// incremented. Returns a new entry if there is none.
 fn take_event(headers: &mut Table, death: &Death<'_>, expiration: Option<&[u8]>) -> Table {
     let copies = match death.copies_count {
         true => carbon_copies(headers),
@@ -186,7 +188,7 @@ fn reason_of(event: &Value) -> Option<&str> {
     event.as_table()?.get("reason")?.as_str()
 }
 
-/// The blind copies are nobody's business; the open ones are part of the keys.
+/// Returns the `CC` keys, which are listed among the routing keys. `BCC` keys stay private.
 fn carbon_copies(headers: &Table) -> Vec<Value> {
     match headers.get(CARBON_COPY) {
         Some(Value::Array(keys)) => keys
@@ -198,9 +200,9 @@ fn carbon_copies(headers: &Table) -> Vec<Value> {
     }
 }
 
-/// Whether a dead letter with this history must not enter the queue: it has been there, and
-/// nobody rejected it since. Loops by expiry or by the delivery limit end so; loops that a client
-/// keeps going by its rejects do not.
+/// Returns whether delivering this dead letter to the queue would form a cycle: it was
+/// dead-lettered from that queue before, and has not been rejected then or since. This ends loops
+/// caused by expiry or the delivery limit, but not those that a client keeps going with rejects.
 pub fn is_cycle(message: &dyn MessageView, queue: &str) -> bool {
     let Some(Value::Array(events)) = message.headers().and_then(|headers| headers.get(HISTORY))
     else {
@@ -243,7 +245,7 @@ mod tests {
         block
     }
 
-    /// `reason@queue*count second` of each event, newest first.
+    /// Formats each `x-death` entry as `reason@queue*count second`, newest first.
     fn history(block: &[u8]) -> Vec<String> {
         let headers = Properties::trusted(block)
             .headers()

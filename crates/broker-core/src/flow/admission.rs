@@ -1,10 +1,12 @@
-//! Who is let in, and who is held first.
+//! Decides when a parked message may enter its queue, and whose publishers are held first when
+//! memory is full.
 
 use super::{CapacityLimits, Fullness};
 
-/// How much of what waits for a queue may come in now. A message counts before the next is asked
-/// about, so that a release never goes above the capacity.
-// Sum: capacity, and one message where nothing else would ever fit.
+/// Returns whether the next parked message may enter the queue now. The caller counts each admitted
+/// message before it asks about the next, so releasing parked messages never exceeds the capacity.
+// The bound on the total is the capacity, plus one message if that message could never fit
+// otherwise.
 pub fn allowance(limits: Option<CapacityLimits>, fullness: &Fullness, size: Admit) -> bool {
     if fullness.is_overfull() {
         return false;
@@ -14,26 +16,27 @@ pub fn allowance(limits: Option<CapacityLimits>, fullness: &Fullness, size: Admi
     };
     let fits = size.bytes.saturating_add(size.next_bytes) <= limits.capacity_bytes()
         && size.messages < limits.capacity_messages();
-    // A message that is larger than the capacity comes in alone.
+    // A message larger than the capacity is admitted alone, once the queue is down to its resume
+    // capacity.
     let oversized = size.next_bytes > limits.capacity_bytes()
         && size.bytes <= limits.resume_bytes()
         && size.messages <= limits.resume_messages();
     fits || oversized
 }
 
-/// A queue's size and the message that wants in.
+/// A queue's current size, and the size of the message to be admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Admit {
-    /// Logical bytes, those under way included.
+    /// The queue's logical bytes, including messages on their way to it.
     pub bytes: u64,
-    /// Messages, those under way included.
+    /// The queue's messages, including those on their way to it.
     pub messages: u64,
     /// The next message's logical bytes.
     pub next_bytes: u64,
 }
 
-/// The queues whose publishers are held when a part of the memory is full: those over their fair
-/// share of it. Answers the share in bytes; a queue with more resident bytes is guilty.
+/// Returns one queue's fair share of a memory limit, in bytes. When that memory is full, the
+/// publishers of queues with more resident bytes than this are held.
 pub fn guilty(limit_bytes: u64, queues_with_resident_bytes: u64) -> u64 {
     limit_bytes / queues_with_resident_bytes.max(1)
 }

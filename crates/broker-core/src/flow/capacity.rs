@@ -1,20 +1,21 @@
-//! Overfull and underfull: a queue's logical size against its capacity, with hysteresis.
+//! Compares a queue's logical size with its capacity, with hysteresis, to decide whether it is
+//! overfull.
 //!
-//! Admission follows [`Fullness::is_overfull`] at once. What is said about it (log, wire) follows
-//! the [`Turn`]s, which keep a distance where capacity and resume capacity are the same number.
+//! Admission follows [`Fullness::is_overfull`] immediately. Log lines and signals to clients follow
+//! the reported [`FullnessChange`]s instead. These are rate-limited if the capacity equals the
+//! resume capacity, because the state can then flip with every message.
 
 use crate::settings::{Overflow, QueueSettings};
 use crate::time::{Millis, Timestamp};
 
-/// Least time between two turns of a queue that resumes at its capacity, unless its size has
-/// moved by a message.
+/// Minimum time between two reported changes of a queue without hysteresis, unless its size has
+/// dropped a whole message below the capacity.
 const TURN_GAP_MS: u64 = 1_000;
 
-/// No limit.
 const NONE: u64 = u64::MAX;
 
-/// The sizes at which a queue turns. Either one over makes it overfull, both must be under to end
-/// that.
+/// The sizes at which a queue becomes overfull and underfull. Exceeding either capacity makes it
+/// overfull. It becomes underfull when both measures are at or below their resume values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CapacityLimits {
     bytes: u64,
@@ -24,7 +25,7 @@ pub struct CapacityLimits {
 }
 
 impl CapacityLimits {
-    /// The limits of a queue; `None` when it holds nobody.
+    /// Returns the limits for these settings, or `None` if the queue never holds publishers.
     pub fn of(settings: &QueueSettings) -> Option<Self> {
         let some = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
         let (bytes, messages) = (
@@ -51,22 +52,22 @@ impl CapacityLimits {
         })
     }
 
-    /// Bytes above which the queue is overfull; the largest number is no limit.
+    /// Returns the bytes above which the queue is overfull. `u64::MAX` means no limit.
     pub fn capacity_bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Bytes at or below which it is underfull.
+    /// Returns the bytes at or below which the queue is underfull.
     pub fn resume_bytes(&self) -> u64 {
         self.resume_bytes
     }
 
-    /// Messages above which it is overfull; the largest number is no limit.
+    /// Returns the message count above which the queue is overfull. `u64::MAX` means no limit.
     pub fn capacity_messages(&self) -> u64 {
         self.messages
     }
 
-    /// Messages at or below which it is underfull.
+    /// Returns the message count at or below which the queue is underfull.
     pub fn resume_messages(&self) -> u64 {
         self.resume_messages
     }
@@ -75,7 +76,7 @@ impl CapacityLimits {
         bytes > self.bytes || messages > self.messages
     }
 
-    // Qpid: "less than" in its handbook, "not above" in its code; with the former a resume
+    // Qpid: its handbook says "less than", and its code "not above". With the former, a resume
     // capacity of 0 would never resume.
     fn is_under(&self, bytes: u64, messages: u64) -> bool {
         bytes <= self.resume_bytes && messages <= self.resume_messages
@@ -87,7 +88,7 @@ impl CapacityLimits {
         bytes && messages
     }
 
-    /// Whether the size is at least one average message below both limits.
+    /// Returns whether the size is at least one average message below both capacities.
     fn is_a_message_under(&self, bytes: u64, messages: u64) -> bool {
         let average = bytes.checked_div(messages).unwrap_or(0).max(1);
         let bytes_under = self.bytes == NONE || bytes.saturating_add(average) <= self.bytes;
@@ -96,21 +97,21 @@ impl CapacityLimits {
     }
 }
 
-/// A change that is worth telling.
+/// A change between overfull and underfull that should be logged and signalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// The queue holds its publishers from here on.
+    /// The queue has started to hold its publishers.
     Overfull,
-    /// It does so no more.
+    /// The queue has stopped holding its publishers.
     Underfull,
 }
 
-/// Whether a queue is overfull, and what was said about it.
+/// Tracks whether a queue is overfull, and which state was last reported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Fullness {
     limits: Option<CapacityLimits>,
     overfull: bool,
-    /// What the world was told last, and when.
+    /// The state that was last reported. `reported_at` is the time of that report.
     told: bool,
     told_at: Option<Timestamp>,
     overfull_at: Option<Timestamp>,
@@ -119,7 +120,7 @@ pub struct Fullness {
 }
 
 impl Fullness {
-    /// A queue with these limits that is not overfull.
+    /// Creates the state of a queue that has these limits and is not overfull.
     pub fn new(limits: Option<CapacityLimits>) -> Self {
         Self {
             limits,
@@ -127,48 +128,50 @@ impl Fullness {
         }
     }
 
-    /// The limits; `None` when the queue holds nobody.
+    /// Returns the limits, or `None` if the queue never holds publishers.
     pub fn limits(&self) -> Option<CapacityLimits> {
         self.limits
     }
 
-    /// Other limits apply. Call [`Fullness::note`] afterwards.
+    /// Replaces the limits. Call [`Fullness::update`] afterwards.
     pub fn set_limits(&mut self, limits: Option<CapacityLimits>) {
         self.limits = limits;
     }
 
-    /// Whether new messages must wait.
+    /// Returns whether new messages must be parked.
     pub fn is_overfull(&self) -> bool {
         self.overfull
     }
 
-    /// Whether the world was told that it is overfull: what is said on the wire follows this.
+    /// Returns whether the last reported state is overfull. Signals to clients follow this state.
     pub fn is_told_overfull(&self) -> bool {
         self.told
     }
 
-    /// Since when it is overfull.
+    /// Returns when the queue became overfull, or `None` if it is not overfull.
     pub fn overfull_since(&self) -> Option<Timestamp> {
         self.overfull_at.filter(|_| self.overfull)
     }
 
-    /// How often it became overfull.
+    /// Returns how often the queue has become overfull.
     pub fn times_overfull(&self) -> u64 {
         self.turns
     }
 
-    /// How long it was overfull, all in all.
+    /// Returns the total time that the queue has been overfull, in milliseconds.
     pub fn overfull_ms(&self, now: Timestamp) -> u64 {
         let current = self.overfull_since().map_or(0, |since| now.since(since).0);
         self.overfull_ms + current
     }
 
-    /// Whether a turn waits to be told; call [`Fullness::note`] again later.
+    /// Returns whether a change has not been reported yet. If so, call [`Fullness::update`] again
+    /// later.
     pub fn owes_a_turn(&self) -> bool {
         self.told != self.overfull
     }
 
-    /// The queue's size has changed, or time has passed. Answers what is to be told.
+    /// Updates the state after the queue's size has changed or time has passed. Returns the change
+    /// to report, if any.
     pub fn note(&mut self, now: Timestamp, bytes: u64, messages: u64) -> Option<Turn> {
         let Some(limits) = self.limits else {
             self.become_(now, false);
@@ -261,7 +264,7 @@ mod tests {
         });
         assert_eq!(queue.note(Timestamp(0), 10, 11), Some(Turn::Overfull));
         assert_eq!(queue.note(Timestamp(0), 10, 9), None);
-        // 80 % of ten messages.
+        // The resume count defaults to 80 % of the ten messages.
         assert_eq!(queue.note(Timestamp(0), 600, 8), None);
         assert_eq!(queue.note(Timestamp(0), 500, 8), Some(Turn::Underfull));
     }
@@ -272,7 +275,7 @@ mod tests {
         assert_eq!(queue.note(Timestamp(0), 1_001, 10), Some(Turn::Overfull));
         assert_eq!(queue.note(Timestamp(1), 1_000, 10), None);
         assert!(!queue.is_overfull() && queue.owes_a_turn());
-        // One average message below.
+        // One average message below the capacity.
         assert_eq!(queue.note(Timestamp(2), 900, 9), Some(Turn::Underfull));
         assert_eq!(queue.note(Timestamp(3), 1_001, 10), None);
         assert!(queue.is_overfull());

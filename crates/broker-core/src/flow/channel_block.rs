@@ -1,24 +1,26 @@
-//! A publishing channel that is made to wait: by what, since when, how much of its own is parked,
-//! and which lever is in use.
+//! The flow-control state of a publishing channel: which causes hold it and since when, how much it
+//! has parked, and which signals its client has been sent.
 //!
-//! Open → Held (something holds it) → Pressed (more is parked than memory is for) → Rejecting (it
-//! waited too long, or nothing more fits). It is Open again only when nothing holds it.
-// Qpid Broker-J: a channel is released when the last of its blocking entities lets go
+//! A channel goes from `Open` to `Held` when a cause holds it, to `Pressed` when its parked
+//! messages outgrow their memory bound, and to `Rejecting` when it has waited too long or nothing
+//! more can be parked. It is `Open` again only when no cause holds it.
+// Qpid Broker-J: a channel is released when the last of its blocking entities unblocks it
 
 use smallvec::SmallVec;
 
 use crate::time::{Millis, Timestamp};
 
-/// How much a channel may have parked, and when it is spoken about.
+/// The limits on what a channel may park, and the intervals that apply while it is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HoldBounds {
-    /// Parked bytes in memory.
+    /// Maximum parked bytes in memory.
     pub memory_bytes: u64,
-    /// Parked bytes on disk.
+    /// Maximum parked bytes on disk.
     pub spill_bytes: u64,
-    /// Time between two lines about a held channel.
+    /// Interval between log lines about a held channel.
     pub notify_ms: u64,
-    /// Time after `channel.flow(false)` in which publishes come without blame.
+    /// Grace period after `channel.flow(false)`, in which publishes do not count as ignoring the
+    /// request.
     pub grace_ms: u64,
 }
 
@@ -33,49 +35,51 @@ impl Default for HoldBounds {
     }
 }
 
-/// Where a channel stands.
+/// The flow-control state of a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Nothing holds it.
+    /// No cause holds the channel.
     Open,
-    /// Messages for what holds it are parked.
+    /// Messages for the causes that hold the channel are parked.
     Held,
-    /// So much is parked that its socket is not read, or that what comes goes to disk.
+    /// Parked messages have outgrown their memory bound. The socket is no longer read, or further
+    /// messages go to disk.
     Pressed,
-    /// New messages for what holds it are refused.
+    /// New messages for a cause that holds the channel are refused.
     Rejecting,
 }
 
-/// Where a message waits.
+/// Where a message is parked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// In memory.
     Memory,
     /// On disk.
     Disk,
-    /// It cannot wait: refuse it.
+    /// The message cannot be parked and must be refused.
     Nowhere,
 }
 
-/// What is to be done for a held channel, in order.
+/// An action for the caller to take for a held channel. Effects must be executed in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HoldEffect<C> {
-    /// Tell that this holds the channel.
+    /// Log that this cause now holds the channel.
     Enforced(C),
-    /// Tell that nothing holds it any more.
+    /// Log that no cause holds the channel any more.
     Removed,
-    /// Send `channel.flow`.
+    /// Send `channel.flow` with this value of `active`.
     Flow(bool),
-    /// Stop reading if the connection only publishes, and say `connection.blocked`.
+    /// Send `connection.blocked`, and stop reading if the connection only publishes.
     Press,
-    /// Take that back.
+    /// Undo `Block`.
     Ease,
-    /// Tell that it has waited for so long.
+    /// Log how long the channel has been waiting.
     Delayed {
-        /// Whole seconds since it is held.
+        /// Whole seconds since the channel was first held.
         seconds: u64,
     },
-    /// The client was asked to pause, said that it would, and went on.
+    /// The client is expected to obey `channel.flow`, but kept publishing after it was asked to
+    /// pause.
     Ignored,
 }
 
@@ -89,14 +93,15 @@ struct Holding<C> {
     rejects: bool,
 }
 
-/// A channel's standing towards flow control. `C` names what can hold it.
+/// The flow-control state machine of one channel. `C` identifies a cause that can hold it, such as
+/// a queue.
 #[derive(Debug)]
 pub struct ChannelHold<C> {
     bounds: HoldBounds,
     holdings: SmallVec<[Holding<C>; 2]>,
-    /// The client stops publishing when it is asked to.
+    /// Whether the client stops publishing on `channel.flow(false)`.
     obeys_flow: bool,
-    /// `channel.flow(false)` is out since then.
+    /// When `channel.flow(false)` was sent, if it is still in effect.
     asked_at: Option<Timestamp>,
     since: Timestamp,
     lines: u64,
@@ -107,7 +112,7 @@ pub struct ChannelHold<C> {
 }
 
 impl<C: Copy + PartialEq> ChannelHold<C> {
-    /// A channel that nothing holds.
+    /// Creates the state of a channel that is not held.
     pub fn new(bounds: HoldBounds, obeys_flow: bool) -> Self {
         Self {
             bounds,
@@ -123,7 +128,7 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         }
     }
 
-    /// Where it stands.
+    /// Returns the channel's current state.
     pub fn stage(&self) -> Stage {
         if self.holdings.iter().any(|holding| holding.rejects) {
             Stage::Rejecting
@@ -136,39 +141,39 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         }
     }
 
-    /// What holds it, and since when, in that order.
+    /// Returns the causes that hold the channel, each with its start time, oldest first.
     pub fn causes(&self) -> impl Iterator<Item = (C, Timestamp)> {
         self.holdings
             .iter()
             .map(|holding| (holding.cause, holding.since))
     }
 
-    /// Since when it is held.
+    /// Returns since when the channel has been held, or `None` if it is not held.
     pub fn since(&self) -> Option<Timestamp> {
         (!self.holdings.is_empty()).then_some(self.since)
     }
 
-    /// Messages that are parked.
+    /// Returns the number of parked messages.
     pub fn parked_messages(&self) -> u64 {
         self.parked
     }
 
-    /// Parked bytes in memory.
+    /// Returns the parked bytes in memory.
     pub fn memory_bytes(&self) -> u64 {
         self.memory_bytes
     }
 
-    /// Parked bytes on disk.
+    /// Returns the parked bytes on disk.
     pub fn spilled_bytes(&self) -> u64 {
         self.spilled_bytes
     }
 
-    /// Whether `channel.flow(false)` is out.
+    /// Returns whether a `channel.flow(false)` is in effect.
     pub fn is_asked_to_pause(&self) -> bool {
         self.asked_at.is_some()
     }
 
-    /// Something holds the channel from here on.
+    /// Adds a cause that holds the channel. Does nothing if that cause holds it already.
     pub fn hold(&mut self, now: Timestamp, cause: C) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         if self.holdings.iter().any(|holding| holding.cause == cause) {
@@ -191,7 +196,7 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         out
     }
 
-    /// Something lets go of the channel.
+    /// Removes a cause. The channel resumes if it was the last one.
     pub fn release(&mut self, cause: C) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         let before = self.holdings.len();
@@ -205,8 +210,8 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         out
     }
 
-    /// A publish came while the channel is held. A client that was asked to pause and goes on after
-    /// the grace is not asked again.
+    /// Records a publish on the held channel. A client that was asked to pause and still publishes
+    /// after the grace period is never asked again.
     pub fn published(&mut self, now: Timestamp) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         let late = self
@@ -219,15 +224,15 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         out
     }
 
-    /// Whether new messages for this cause are refused.
+    /// Returns whether new messages for this cause are refused.
     pub fn rejects(&self, cause: C) -> bool {
         self.holdings
             .iter()
             .any(|holding| holding.cause == cause && holding.rejects)
     }
 
-    /// Finds a place for a message of so many bytes. `memory` and `disk` say whether the node as a
-    /// whole has room there.
+    /// Chooses where to park a message of this size, and counts it there. `memory` and `disk` say
+    /// whether the node as a whole has capacity in each.
     pub fn park(&mut self, bytes: u64, memory: bool, disk: bool) -> (Place, HoldEffects<C>) {
         let fits_on_disk = disk && self.spilled_bytes + bytes <= self.bounds.spill_bytes;
         if self.fits_in_memory(bytes, memory) || fits_on_disk {
@@ -242,7 +247,7 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         memory && self.memory_bytes + bytes <= self.bounds.memory_bytes
     }
 
-    /// As [`Self::park`], for a message that must not be refused: it may exceed the bound on disk.
+    /// Like [`Self::park`], for a message that must not be refused. It may exceed the disk bound.
     pub fn park_beyond_bounds(&mut self, bytes: u64, memory: bool) -> (Place, HoldEffects<C>) {
         let mut out = HoldEffects::new();
         if self.fits_in_memory(bytes, memory) {
@@ -259,7 +264,7 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         (Place::Disk, out)
     }
 
-    /// A parked message waits no more.
+    /// Records that a message is no longer parked.
     pub fn unpark(&mut self, bytes: u64, place: Place) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         let part = match place {
@@ -276,8 +281,9 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         out
     }
 
-    /// The channel has waited for this cause for too long: what comes for it is refused. An obedient
-    /// client is woken first, so that it learns its fate.
+    /// Records that the channel has waited too long for this cause, so further messages for it are
+    /// refused. A client that was asked to pause is resumed first, so that it publishes and sees
+    /// the refusal.
     pub fn time_out(&mut self, cause: C) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         let holding = self.holdings.iter_mut().find(|held| held.cause == cause);
@@ -289,7 +295,7 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         out
     }
 
-    /// Time has passed.
+    /// Runs periodic work: emits `Delayed` once per notify interval while the channel is held.
     pub fn tick(&mut self, now: Timestamp) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         let Some(since) = self.since() else {
@@ -352,7 +358,7 @@ mod tests {
             effects[..],
             [HoldEffect::Enforced("a"), HoldEffect::Flow(false)]
         );
-        // A second cause is told, flow is asked for once.
+        // A second cause is logged, but `channel.flow` is sent only once.
         let effects = channel.hold(Timestamp(1), "b");
         assert_eq!(effects[..], [HoldEffect::Enforced("b")]);
         assert!(channel.hold(Timestamp(1), "b").is_empty());
@@ -387,11 +393,11 @@ mod tests {
         assert_eq!(channel.park(141, true, true).0, Place::Nowhere);
         assert!(channel.rejects("a"));
         assert_eq!(channel.stage(), Stage::Rejecting);
-        // What is parked counts until it is taken out.
+        // Parked messages count until they are unparked.
         assert_eq!(channel.parked_messages(), 3);
         assert!(channel.unpark(140, Place::Disk).is_empty());
         assert!(channel.unpark(60, Place::Disk).is_empty());
-        // Under half of the memory part.
+        // Now below half of the memory bound.
         assert_eq!(channel.unpark(60, Place::Memory)[..], [HoldEffect::Ease]);
     }
 
@@ -428,7 +434,7 @@ mod tests {
             channel.release("a")[..],
             [HoldEffect::Flow(true), HoldEffect::Removed]
         );
-        // Not asked again.
+        // The client is not asked to pause again.
         assert_eq!(
             channel.hold(Timestamp(9_000), "a")[..],
             [HoldEffect::Enforced("a")]

@@ -1,17 +1,17 @@
-//! What a client can bear: whether it obeys `channel.flow`, and whether `connection.blocked` stops
-//! its acks.
+//! Chooses the flow signals for a client, by whether it obeys `channel.flow` and whether
+//! `connection.blocked` stops its acks.
 //!
-//! Libraries that do not obey `channel.flow` ignore it at best; others lose their connection over
-//! it, so an unknown client is never sent one. Tried with each library that is named here; the
-//! operator may know more ([`Levers`]).
+//! Libraries that do not obey `channel.flow` ignore it at best, and some lose their connection over
+//! it. An unknown client is therefore never sent one. The built-in tables were tested with each
+//! library that they name, and the operator can extend or override them with a [`FlowPolicy`].
 
 use amqp::Table;
 
 use super::policy::Levers;
 use crate::{UserName, VhostName};
 
-/// Products that stop publishing on `channel.flow(false)` and go on with everything else.
-/// The second word is the beginning of the platform; empty fits any.
+/// Products that stop publishing on `channel.flow(false)` but keep doing everything else. Each pair
+/// is a product name and a platform prefix. An empty prefix matches any platform.
 const OBEYS_FLOW: &[(&str, &str)] = &[
     ("RabbitMQ", "Java"),
     ("RabbitMQ", ".NET"),
@@ -21,23 +21,23 @@ const OBEYS_FLOW: &[(&str, &str)] = &[
     ("qpid", "Java"),
 ];
 
-/// Products whose whole writer stops at `connection.blocked`, acks and heartbeats included.
+/// Products that stop writing altogether on `connection.blocked`, including acks and heartbeats.
 const STOPS_ACKS_WHEN_BLOCKED: &[&str] = &["lapin"];
 
-/// When a lever is used.
+/// Which clients are sent a flow signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum When {
-    /// With clients that are known to bear it.
+    /// Clients that are known to handle it.
     #[default]
     Auto,
-    /// With every client.
+    /// All clients.
     Always,
-    /// With none.
+    /// No clients.
     Never,
 }
 
 impl When {
-    /// The choice of this word.
+    /// Parses `auto`, `always` or `never`.
     pub fn parse(word: &str) -> Option<Self> {
         match word {
             "auto" => Some(When::Auto),
@@ -56,20 +56,22 @@ impl When {
     }
 }
 
-/// How a client is to be held.
+/// The flow signals that one client can be sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientFlow {
-    /// It stops publishing on `channel.flow(false)`.
+    /// Whether the client stops publishing on `channel.flow(false)`.
     pub obeys_flow: bool,
-    /// It announced that it understands `connection.blocked`.
+    /// Whether the client announced support for `connection.blocked`, and the policy allows sending
+    /// it.
     pub hears_blocked: bool,
-    /// `connection.blocked` stops its acks as well.
+    /// Whether `connection.blocked` also stops the client's acks.
     pub stops_acks: bool,
 }
 
 impl ClientFlow {
-    /// Judges a client by its own description. The capability `channel_flow_aware` wins over what
-    /// is known of the product; what the operator says of everybody, a user or a vhost, over both.
+    /// Classifies a client by its client properties. The capability `channel_flow_aware` overrides
+    /// what is known about the product. The operator's global, user or vhost setting overrides
+    /// both.
     pub fn of(
         client_properties: &Table,
         levers: &Levers,
@@ -92,19 +94,21 @@ impl ClientFlow {
         let notice = levers.blocked_notice(user);
         Self {
             obeys_flow: levers.channel_flow(user, vhost).unless(obeys),
-            // Without the capability a notice breaks clients: even "always" keeps to it.
+            // `connection.blocked` breaks clients that lack the capability, so even "always"
+            // requires it.
             hears_blocked: capability("connection.blocked") == Some(true) && notice != When::Never,
             stops_acks: stops_acks && notice != When::Always,
         }
     }
 
-    /// Whether `connection.blocked` may be said now.
+    /// Returns whether the client may be sent `connection.blocked`, given whether it currently
+    /// consumes.
     pub fn may_hear_blocked(&self, consumes: bool) -> bool {
         self.hears_blocked && !(self.stops_acks && consumes)
     }
 }
 
-/// What the built-in table says.
+/// Looks the client up in the built-in table.
 fn obeys_flow(product: &str, platform: &str) -> bool {
     OBEYS_FLOW
         .iter()

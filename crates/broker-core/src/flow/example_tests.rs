@@ -1,5 +1,6 @@
-//! The worked example of the flow-control design, step by step and number by number: a queue with a
-//! capacity, a memory limit and messages of 100 KiB, from the first publish to its release.
+//! Checks the worked example of the flow-control design, with its steps and figures: a queue with a
+//! capacity, a memory limit and 100 KiB messages, from the first publish until its publishers are
+//! released.
 
 use super::{
     Admit, CapacityLimits, ChannelHold, Fullness, HoldBounds, HoldEffect, Meter, Overfull, Paging,
@@ -61,7 +62,8 @@ impl Scene {
             .note(Timestamp(0), self.logical_bytes, self.messages)
     }
 
-    /// Delivers: what was resident moves to the consumers, and what is next is read ahead.
+    /// Delivers messages: their resident bytes move to the consumers' meter, and the next messages
+    /// are read ahead.
     fn deliver(&mut self, count: u64) {
         for _ in 0..count {
             self.paging.left(MESSAGE);
@@ -104,7 +106,7 @@ fn the_worked_example_holds_number_by_number() {
     assert_eq!(scene.logical_bytes, 10_444_800);
     assert_eq!(scene.paging.paged_messages(), 67);
 
-    // Step 4: the 103rd is accepted and tips the queue.
+    // Step 4: the 103rd is accepted and makes the queue overfull.
     assert_eq!(scene.publish(1), Some(Turn::Overfull));
     assert_eq!(scene.logical_bytes, 10_547_200);
     let limits = scene.fullness.limits().unwrap();
@@ -191,7 +193,7 @@ fn the_worked_example_of_each_kind_of_client() {
     }
     assert_eq!(java.memory_bytes(), 307_200);
 
-    // 5b: Go with confirms and a window of 20 stops by itself.
+    // 5b: the Go client, with confirms and a window of 20, stops by itself.
     let mut go = ChannelHold::new(HoldBounds::default(), false);
     assert_eq!(go.hold(Timestamp(0), 1)[..], [HoldEffect::Enforced(1)]);
     for _ in 0..20 {
@@ -200,8 +202,8 @@ fn the_worked_example_of_each_kind_of_client() {
     assert_eq!(go.memory_bytes(), 2_048_000);
     assert_eq!(go.stage(), Stage::Held);
 
-    // 5c and 5d: without confirms 40 messages fill the memory part; the next presses the
-    // channel, and after 64 MiB on disk nothing more is taken.
+    // 5c and 5d: without confirms, 40 messages fill the memory bound. The next one blocks the
+    // connection, and after 64 MiB on disk nothing more is parked.
     let mut plain = ChannelHold::new(HoldBounds::default(), false);
     plain.hold(Timestamp(0), 1);
     for _ in 0..40 {
@@ -236,7 +238,7 @@ fn the_worked_example_of_each_kind_of_client() {
 fn a_shared_body_counts_once_above_the_queues() {
     let main = Meter::root(0);
     let vhost = main.child(0);
-    // Leaves of the queues stand beside the tree: each shows what it keeps in full.
+    // The queues' own meters are outside the tree, and each counts the shared body in full.
     let leaves: Vec<_> = (0..3).map(|_| Meter::root(0)).collect();
     vhost.add(MESSAGE);
     for leaf in &leaves {

@@ -1,11 +1,11 @@
-//! The log lines of flow control, in the words that operators of Qpid know.
+//! The log lines of flow control, in the wording of Qpid Broker-J, which its operators know.
 // Qpid Broker-J: operational logging messages
 
 use std::fmt::{Display, Formatter, Result};
 
 use crate::names::{QueueName, VhostName};
 
-/// A number with separators of thousands.
+/// Formats a number with thousands separators.
 struct Grouped(u64);
 
 impl Display for Grouped {
@@ -22,7 +22,7 @@ impl Display for Grouped {
     }
 }
 
-/// A vhost as the subjects show it: with one slash in front.
+/// Formats a vhost for a log subject, with one leading slash.
 struct Vhost<'a>(&'a VhostName);
 
 impl Display for Vhost<'_> {
@@ -34,11 +34,11 @@ impl Display for Vhost<'_> {
     }
 }
 
-/// `[vh(/test)/qu(MyQueue)]`
+/// The log subject of a queue, such as `[vh(/test)/qu(MyQueue)]`.
 pub struct QueueSubject<'a> {
-    /// Its vhost.
+    /// The queue's vhost.
     pub vhost: &'a VhostName,
-    /// Its name.
+    /// The queue's name.
     pub queue: &'a QueueName,
 }
 
@@ -48,11 +48,11 @@ impl Display for QueueSubject<'_> {
     }
 }
 
-/// `[con:2(guest@127.0.0.1:5000/test)/ch:1]`
+/// The log subject of a channel, such as `[con:2(guest@127.0.0.1:5000/test)/ch:1]`.
 pub struct ChannelSubject<'a> {
     /// The connection's number.
     pub connection: u64,
-    /// Who opened it.
+    /// The user who opened the connection.
     pub user: &'a str,
     /// The client's address.
     pub peer: std::net::SocketAddr,
@@ -76,13 +76,14 @@ impl Display for ChannelSubject<'_> {
     }
 }
 
-/// `QUE-1003`: the size is `bytes` or, for a capacity in messages, a count.
+/// `QUE-1003`: a queue became overfull. The size is shown in bytes, or in messages if the queue has
+/// only a message capacity.
 pub struct Overfull {
-    /// Logical bytes.
+    /// The queue's logical bytes.
     pub bytes: u64,
-    /// Messages.
+    /// The queue's message count.
     pub messages: u64,
-    /// The limits that it is over.
+    /// The limits that the queue exceeds.
     pub limits: super::CapacityLimits,
 }
 
@@ -106,13 +107,13 @@ impl Display for Overfull {
     }
 }
 
-/// `QUE-1004`.
+/// `QUE-1004`: a queue became underfull.
 pub struct Underfull {
-    /// Logical bytes.
+    /// The queue's logical bytes.
     pub bytes: u64,
-    /// Messages.
+    /// The queue's message count.
     pub messages: u64,
-    /// The limits; none when the capacity was taken away.
+    /// The queue's limits. `None` if its capacity was removed.
     pub limits: Option<super::CapacityLimits>,
 }
 
@@ -137,7 +138,7 @@ impl Display for Underfull {
     }
 }
 
-/// `CHN-1005`: what the channel waits for, such as `Queue orders`.
+/// `CHN-1005`: a channel is held. The field is the cause, such as `Queue orders`.
 pub struct Enforced<'a>(pub &'a str);
 
 impl Display for Enforced<'_> {
@@ -146,11 +147,11 @@ impl Display for Enforced<'_> {
     }
 }
 
-/// The line that follows while a channel waits.
+/// The `CHN-1005` line that is repeated while a channel is held.
 pub struct Delayed<'a> {
-    /// What the channel waits for.
+    /// The cause that holds the channel.
     pub cause: &'a str,
-    /// For how long.
+    /// How long the channel has been held.
     pub seconds: u64,
 }
 
@@ -164,7 +165,7 @@ impl Display for Delayed<'_> {
     }
 }
 
-/// `CHN-1006`.
+/// `CHN-1006`: a channel is no longer held.
 pub struct Removed;
 
 impl Display for Removed {
@@ -173,7 +174,7 @@ impl Display for Removed {
     }
 }
 
-/// `CHN-1012`.
+/// `CHN-1012`: a channel ignored flow control and will be closed.
 pub struct Ignored;
 
 impl Display for Ignored {

@@ -1,9 +1,9 @@
-//! A meter of the memory tree: what is used, and against which limit.
+//! Memory meters: a tree of byte counters, each with an optional limit.
 //!
-//! Adding walks to the root, so a parent always shows the sum of its leaves. A leaf without a limit
-//! is bound by the first limit above it. Counters are atomic: whoever has work for a queue adds,
-//! once a batch, without a lock. Debug builds can count the whole tree, at a moment at which nobody
-//! adds.
+//! An addition is applied to every meter up to the root, so a parent always shows the sum of its
+//! leaves. A leaf without a limit is bounded by the nearest limit above it. The counters are
+//! atomic, so any thread that works on a queue can update them without a lock, once per batch.
+//! Debug builds can audit the sums of the whole tree while updates are locked out.
 // ActiveMQ: MemoryUsage
 #![cfg_attr(
     debug_assertions,
@@ -20,57 +20,57 @@ use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, Weak};
 
 use super::HIGH_WATER_DEFAULT_PERCENT;
 
-/// No limit of its own.
+/// The limit value of a meter that has no limit of its own.
 const NONE: u64 = 0;
 
-/// How far a meter's limit is used up.
+/// How much of a meter's limit is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Threshold {
     /// Below the high-water mark.
     Below,
-    /// At or above the high-water mark: nothing more is cached.
+    /// At or above the high-water mark: no more messages are cached.
     HighWater,
-    /// At or above the limit: publishers wait.
+    /// At or above the limit: publishers are held.
     Full,
 }
 
-/// One node of the tree. Sizes in bytes.
+/// One meter in the tree. All sizes are in bytes.
 #[derive(Debug)]
 pub struct Meter {
     used: AtomicU64,
     limit: AtomicU64,
     high_water_percent: AtomicU64,
     parent: Option<Arc<Meter>>,
-    /// Taken for writing by who counts the tree, for reading by who changes it.
+    /// Shared by the whole tree. An audit takes it for writing, and updates take it for reading.
     #[cfg(debug_assertions)]
     rest: Arc<RwLock<()>>,
     #[cfg(debug_assertions)]
     parts: Mutex<Vec<Weak<Meter>>>,
 }
 
-/// A part of the tree that shows another number than the sum of its parts.
+/// An audit failure: a meter whose value differs from the sum of its children.
 #[cfg(debug_assertions)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongSum {
-    /// What it shows.
+    /// The meter's own value.
     pub used: u64,
-    /// What its parts show together.
+    /// The sum of its children.
     pub parts: u64,
 }
 
 impl Meter {
-    /// The root of a tree; a limit of 0 is none.
+    /// Creates the root of a tree. A limit of 0 means no limit.
     pub fn root(limit: u64) -> Arc<Self> {
         Arc::new(Self::new(limit, None))
     }
 
-    /// A part of this one; a limit of 0 is none of its own.
+    /// Creates a child of this meter. A limit of 0 means that it has no limit of its own.
     pub fn child(self: &Arc<Self>, limit: u64) -> Arc<Self> {
         let child = Arc::new(Self::new(limit, Some(self.clone())));
         #[cfg(debug_assertions)]
         {
             let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
-            // Seldom: each connection is a part.
+            // Prune dropped children only occasionally, because there is one child per connection.
             if parts.len() == parts.capacity() {
                 parts.retain(|part| part.strong_count() > 0);
                 let living = parts.len();
@@ -81,10 +81,10 @@ impl Meter {
         child
     }
 
-    /// Counts the tree from here down while nobody changes it.
+    /// Checks the sums of this subtree while updates are locked out.
     ///
     /// # Errors
-    /// The first part that has parts and shows another number than their sum.
+    /// Returns the first meter that has children and differs from their sum.
     #[cfg(debug_assertions)]
     pub fn count(&self) -> Result<(), WrongSum> {
         let _rest = self.rest.write().unwrap_or_else(PoisonError::into_inner);
@@ -126,25 +126,25 @@ impl Meter {
         }
     }
 
-    /// Another limit applies; 0 is none.
+    /// Sets the limit. 0 means no limit.
     pub fn set_limit(&self, limit: u64) {
         self.limit.store(limit, Ordering::Relaxed);
     }
 
-    /// Another high-water mark applies, in percent of the limit.
+    /// Sets the high-water mark, as a percentage of the limit.
     pub fn set_high_water_percent(&self, percent: u64) {
         self.high_water_percent
             .store(percent.min(100), Ordering::Relaxed);
     }
 
-    /// What is used here and in all parts.
+    /// Returns the bytes used by this meter and all its descendants.
     pub fn used(&self) -> u64 {
         let used = self.used.load(Ordering::Relaxed);
-        // Two threads that add and take off in the wrong order may show a moment below zero.
+        // The counter can briefly go below zero if two threads add and subtract in the wrong order.
         if used > u64::MAX / 2 { 0 } else { used }
     }
 
-    /// Its own limit; `None` when it has none.
+    /// Returns this meter's own limit, if it has one.
     pub fn limit(&self) -> Option<u64> {
         match self.limit.load(Ordering::Relaxed) {
             NONE => None,
@@ -152,12 +152,12 @@ impl Meter {
         }
     }
 
-    /// The mark below its own limit, in bytes.
+    /// Returns the high-water mark of this meter's own limit, in bytes.
     pub fn high_water(&self) -> Option<u64> {
         self.limit().map(|limit| self.high_water_of(limit))
     }
 
-    /// Adds here and in everything above.
+    /// Adds bytes to this meter and all its ancestors.
     pub fn add(&self, bytes: u64) {
         if bytes == 0 {
             return;
@@ -169,7 +169,7 @@ impl Meter {
         }
     }
 
-    /// Takes off here and in everything above what was added before.
+    /// Subtracts previously added bytes from this meter and all its ancestors.
     pub fn sub(&self, bytes: u64) {
         if bytes == 0 {
             return;
@@ -185,7 +185,7 @@ impl Meter {
         }
     }
 
-    /// Moves what is used here to another part. Meters above both keep their sums.
+    /// Moves bytes from this meter to another. Their common ancestors do not change.
     pub fn move_to(&self, other: &Meter, bytes: u64) {
         if bytes == 0 {
             return;
@@ -205,13 +205,13 @@ impl Meter {
         }
     }
 
-    /// How far the limits are used up, from here to the root: the worst of them.
+    /// Returns the highest threshold that this meter or any ancestor has reached.
     pub fn threshold(&self) -> Threshold {
         let of = |meter: &Meter| meter.own_threshold();
         self.path().map(of).max().unwrap_or(Threshold::Below)
     }
 
-    /// How far its own limit is used up.
+    /// Returns the threshold of this meter's own limit.
     pub fn own_threshold(&self) -> Threshold {
         let Some(limit) = self.limit() else {
             return Threshold::Below;
@@ -226,8 +226,8 @@ impl Meter {
         }
     }
 
-    /// Bytes that may be added below the high-water mark of the nearest limit; the largest number
-    /// when there is no limit.
+    /// Returns the bytes that can be added before the nearest limit reaches its high-water mark, or
+    /// `u64::MAX` if there is no limit.
     pub fn room_to_cache(&self) -> u64 {
         let nearest = self.path().find_map(|meter| Some((meter, meter.limit()?)));
         nearest.map_or(u64::MAX, |(meter, limit)| {
@@ -276,7 +276,7 @@ mod tests {
         let leaf = producers.child(0);
         leaf.add(5);
         assert_eq!(main.count(), Ok(()));
-        // Nothing is added to what has parts.
+        // Adding directly to a meter that has children breaks the invariant.
         producers.add(2);
         let wrong = WrongSum { used: 7, parts: 5 };
         assert_eq!(main.count(), Err(wrong));
@@ -297,7 +297,7 @@ mod tests {
         queue.add(30);
         assert_eq!(queue.threshold(), Threshold::Full);
         assert_eq!(vhost.threshold(), Threshold::Below);
-        // A leaf without a limit is bound by what is above it.
+        // A leaf without a limit is bounded by its ancestors.
         let other = vhost.child(0);
         assert_eq!(other.room_to_cache(), 600);
         other.add(900);

@@ -1,11 +1,11 @@
-//! Which messages of a queue stay in memory: the first ones, up to the high-water mark.
+//! Decides which messages of a queue stay in memory: the first ones, up to the high-water mark.
 
 use super::HIGH_WATER_DEFAULT_PERCENT;
 
-/// A queue's resident bytes against its memory limit.
+/// Tracks a queue's resident (in-memory) bytes against its memory limit.
 ///
-/// New arrivals are kept while they fit below the mark; what does not is paged: the queue knows
-/// where it is and reads it when its turn comes. Nobody is held for it.
+/// A new message stays in memory if it fits below the high-water mark. Otherwise it is paged: the
+/// queue keeps its location on disk and reads it when it is next. Paging does not hold publishers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Paging {
     high_water_bytes: u64,
@@ -14,7 +14,7 @@ pub struct Paging {
 }
 
 impl Paging {
-    /// For a memory limit in bytes; `None` keeps everything.
+    /// Creates the state for a memory limit in bytes. With `None`, every message stays in memory.
     pub fn new(memory_limit_bytes: Option<u64>) -> Self {
         let mut paging = Self {
             high_water_bytes: u64::MAX,
@@ -25,14 +25,14 @@ impl Paging {
         paging
     }
 
-    /// Another limit or mark applies to what comes.
+    /// Sets the limit and the high-water mark for later messages.
     pub fn set_limit(&mut self, memory_limit_bytes: Option<u64>, high_water_percent: u64) {
         self.high_water_bytes = memory_limit_bytes.map_or(u64::MAX, |limit| {
             (u128::from(limit) * u128::from(high_water_percent.min(100)) / 100) as u64
         });
     }
 
-    /// A message arrives: whether it is kept in memory.
+    /// Counts a new message. Returns whether it stays in memory.
     pub fn arrives(&mut self, bytes: u64) -> bool {
         let kept = self.paged_messages == 0 && self.fits(bytes);
         match kept {
@@ -42,13 +42,14 @@ impl Paging {
         kept
     }
 
-    /// A resident message has left the queue's memory: delivered, gone, or paged out.
+    /// Records that a resident message was delivered, removed or paged out.
     pub fn left(&mut self, bytes: u64) {
         debug_assert!(self.resident_bytes >= bytes, "more left than was resident");
         self.resident_bytes = self.resident_bytes.saturating_sub(bytes);
     }
 
-    /// A paged message is next: whether there is room to read it ahead of its delivery.
+    /// Counts the next paged message as resident if it fits, so that it can be read ahead of its
+    /// delivery. Returns whether it fits.
     pub fn read_ahead(&mut self, bytes: u64) -> bool {
         let taken = self.paged_messages > 0 && self.fits(bytes);
         if taken {
@@ -58,17 +59,17 @@ impl Paging {
         taken
     }
 
-    /// A paged message was delivered straight from disk, or is gone.
+    /// Records that a paged message was delivered straight from disk, or removed.
     pub fn paged_left(&mut self) {
         self.paged_messages = self.paged_messages.saturating_sub(1);
     }
 
-    /// Bytes of messages in memory.
+    /// Returns the bytes of the messages in memory.
     pub fn resident_bytes(&self) -> u64 {
         self.resident_bytes
     }
 
-    /// Messages that are on disk only.
+    /// Returns the number of messages that are only on disk.
     pub fn paged_messages(&self) -> u64 {
         self.paged_messages
     }
@@ -78,9 +79,9 @@ impl Paging {
     }
 }
 
-/// How many of a queue's resident bytes belong to messages that are handed out: the consumers'
-/// part. Messages are handed out from the head and leave memory from the head, so those that are
-/// not resident are handed out first.
+/// Estimates how many of a queue's resident bytes belong to unacked messages, and so count towards
+/// the consumers' share. Messages are both delivered and paged out from the head, so the
+/// non-resident ones are taken to be delivered first.
 pub fn handed_out_part(
     resident_bytes: u64,
     resident_messages: u64,
@@ -101,7 +102,7 @@ mod tests {
     fn what_is_handed_out_is_the_consumers_part() {
         assert_eq!(handed_out_part(1_000, 10, 10, 4), 400);
         assert_eq!(handed_out_part(1_000, 10, 10, 10), 1_000);
-        // Six are on disk: the first of those that are handed out.
+        // Six are on disk, and they are the first to be delivered.
         assert_eq!(handed_out_part(400, 4, 10, 6), 0);
         assert_eq!(handed_out_part(400, 4, 10, 7), 100);
         assert_eq!(handed_out_part(0, 0, 0, 0), 0);
@@ -119,7 +120,7 @@ mod tests {
         let mut paging = Paging::new(Some(100));
         assert!(paging.arrives(60));
         assert!(!paging.arrives(60));
-        // It would fit, but it comes after one that does not.
+        // It would fit, but an earlier message is paged.
         assert!(!paging.arrives(1));
         assert!(!paging.read_ahead(60));
         paging.left(60);

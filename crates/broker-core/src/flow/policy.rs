@@ -1,24 +1,26 @@
-//! The operator's words about levers: for everybody, for one user or vhost, and about libraries that
-//! the built-in table does not know or judges otherwise.
+//! The operator's settings for flow signals: global, per user, per vhost, and per client library,
+//! to extend or override the built-in table.
 //!
-//! It must not know where the words are written, nor which connections are open: a client is judged
-//! once, when it connects.
+//! The policy is applied to a client once, when it connects. This module must not know where the
+//! settings come from or which connections are open.
 
 use std::collections::BTreeMap;
 
 use super::client::When;
 use crate::{UserName, VhostName};
 
-/// What the operator says of a client library.
+/// The operator's description of one client library.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LibraryWord {
-    /// What it calls itself; compared whole, because names of other products may begin alike.
+    /// The `product` client property. It must match exactly, because other products' names may
+    /// share a prefix.
     pub product: String,
-    /// The beginning of its platform; empty fits any.
+    /// A prefix of the `platform` client property. An empty prefix matches any platform.
     pub platform: String,
-    /// Whether it stops publishing on `channel.flow(false)`; `None` says nothing of it.
+    /// Whether the library stops publishing on `channel.flow(false)`. `None` leaves this
+    /// unspecified.
     pub obeys_flow: Option<bool>,
-    /// Whether `connection.blocked` stops its acks as well; `None` says nothing of it.
+    /// Whether `connection.blocked` also stops its acks. `None` leaves this unspecified.
     pub stops_acks: Option<bool>,
 }
 
@@ -28,33 +30,34 @@ impl LibraryWord {
     }
 }
 
-/// What the operator says of one user's connections; `None` leaves it to the vhost's word, then to
-/// the one for everybody.
+/// The settings for one user's connections. `None` falls back to the vhost's setting, and then to
+/// the global one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UserWord {
-    /// Whether they are sent `channel.flow`.
+    /// Whether the user's clients are sent `channel.flow`.
     pub channel_flow: Option<When>,
-    /// Whether they are told `connection.blocked`.
+    /// Whether the user's clients are sent `connection.blocked`.
     pub blocked_notice: Option<When>,
 }
 
-/// All the operator's words. Bounded by the file that they are written in.
+/// All the operator's settings for flow signals. Their size is bounded by the configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Levers {
-    /// Who is sent `channel.flow`.
+    /// Which clients are sent `channel.flow`.
     pub channel_flow: When,
-    /// Who is told `connection.blocked`.
+    /// Which clients are sent `connection.blocked`.
     pub blocked_notice: When,
-    /// Of those that fit a client, the first that says something of a trait is believed.
+    /// Overrides per library. For each property, the first matching entry that specifies it
+    /// applies.
     pub libraries: Vec<LibraryWord>,
-    /// Words about users.
+    /// Overrides per user.
     pub users: BTreeMap<UserName, UserWord>,
-    /// Who is sent `channel.flow` in one vhost.
+    /// Overrides of `channel_flow` per vhost.
     pub vhosts: BTreeMap<VhostName, When>,
 }
 
 impl Levers {
-    /// Whether this user's clients in this vhost are sent `channel.flow`.
+    /// Returns the `channel.flow` mode for this user's clients in this vhost.
     pub(super) fn channel_flow(&self, user: &UserName, vhost: &VhostName) -> When {
         let of_user = self.users.get(user).and_then(|word| word.channel_flow);
         of_user
@@ -62,13 +65,13 @@ impl Levers {
             .unwrap_or(self.channel_flow)
     }
 
-    /// Whether this user's clients are told `connection.blocked`.
+    /// Returns the `connection.blocked` mode for this user's clients.
     pub(super) fn blocked_notice(&self, user: &UserName) -> When {
         let of_user = self.users.get(user).and_then(|word| word.blocked_notice);
         of_user.unwrap_or(self.blocked_notice)
     }
 
-    /// What the operator says of this trait of a library.
+    /// Returns the operator's value for one property of a library, if there is one.
     pub(super) fn of_library(
         &self,
         product: &str,

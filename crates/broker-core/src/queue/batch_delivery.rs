@@ -1,6 +1,7 @@
-//! Consumers are given messages that lie side by side in the table, each in its turn.
+//! Delivers a run of messages that are adjacent in the table to consumers, round robin.
 //!
-//! Changes all that a delivery changes but the line of ready messages; does not know which messages are next.
+//! This module makes every state change of a delivery except updating the ready queue and its
+//! totals. The caller, `dispatch`, does that and decides which messages are next.
 
 use super::Pause;
 use super::consumer_slots::{Leases, NO_LIMIT};
@@ -19,7 +20,7 @@ use crate::in_place;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
 
-/// Those parts of a queue, for one step.
+/// The parts of a queue that a delivery changes, borrowed for one dispatch step.
 pub(super) struct Receivers<'a, C> {
     pub(super) rotation: &'a mut Rotation,
     pub(super) leases: &'a mut Leases,
@@ -34,8 +35,9 @@ pub(super) struct Receivers<'a, C> {
 }
 
 impl<C: Handle> Receivers<'_, C> {
-    /// Hands out the message at the `first` place, and those behind it that are below an id, until that is so much.
-    /// Answers what was handed out, or why the first was not.
+    /// Delivers the message at position `first` and those that follow it with ids below `end`,
+    /// until the amount `most` is reached. Returns the amount delivered, or why the first message
+    /// was not delivered.
     #[inline(always)]
     pub(super) fn serve(
         &mut self,
@@ -70,7 +72,8 @@ impl<C: Handle> Receivers<'_, C> {
         }
     }
 
-    /// The lease whose turn it is, if that is not `known`, and that may take a message.
+    /// Returns the next consumer slot that `may_take` accepts, trying `known` first if it is given.
+    /// Consumers that `may_take` refuses are paused.
     #[inline(always)]
     fn next(
         &mut self,
@@ -91,7 +94,8 @@ impl<C: Handle> Receivers<'_, C> {
         }
     }
 
-    /// That lease gets the next message of the stretch, which has this place. Answers whether it is its turn again.
+    /// Delivers the cursor's next message, which is at `place`, to the consumer in slot `at`.
+    /// Returns whether the same consumer is next again.
     #[inline(always)]
     fn give(&mut self, at: u32, stretch: &mut Stretch<'_, C>, place: Place) -> bool {
         let Some((entry, message)) = stretch.peek() else {
@@ -99,7 +103,8 @@ impl<C: Handle> Receivers<'_, C> {
         };
         let lease = self.leases.get_mut(at);
         let to = (lease.consumer, lease.holder);
-        // rabbitmq: classic queues, a dead letter that meets a waiting consumer is not redelivered
+        // rabbitmq: classic queues, a dead letter that goes straight to a waiting consumer is not
+        // flagged as redelivered
         let is_handed_on = self.letters_from <= entry && message.state == State::Ready;
         let redelivered = message.acquired_count > 0 && !is_handed_on;
         if !lease.no_ack {
@@ -127,17 +132,18 @@ impl<C: Handle> Receivers<'_, C> {
         if has_credit && lease.neighbours.is_some_and(|own| own.are_only(at)) {
             return true;
         }
-        // rabbitmq: a classic queue notices that a consumer is full when it has the next message for it
+        // rabbitmq: a classic queue notices that a consumer is out of credit only when it has the
+        // next message for it
         let stays = has_credit || self.kind == QueueKind::Classic;
         self.rotation.turn(stays, self.leases);
         false
     }
 }
 
-/// Who gets a delivery.
+/// The consumer (`None` for `basic.get`) and the channel that get a delivery.
 type Receiver = (Option<ConsumerId>, HolderId);
 
-/// A delivery that its receiver has to settle.
+/// Builds a delivery that the client has to settle. The message stays in the queue.
 #[inline]
 pub(super) fn delivery<C: Clone>(
     entry: EntryId,
@@ -157,7 +163,7 @@ pub(super) fn delivery<C: Clone>(
     }
 }
 
-/// A delivery with which the message has left the queue.
+/// Builds a no-ack delivery from a message that has been removed from the queue.
 #[inline]
 pub(super) fn last_delivery<C>(entry: EntryId, message: Message<C>, to: Receiver) -> Delivery<C> {
     Delivery {
@@ -173,7 +179,8 @@ pub(super) fn last_delivery<C>(entry: EntryId, message: Message<C>, to: Receiver
     }
 }
 
-/// A delivery begins: the next late moment is not after its own.
+/// Moves the queue's next consumer timeout earlier if a delivery that starts at `now` would time
+/// out before it.
 #[inline]
 pub(super) fn note_late(late_from: &mut Option<Timestamp>, timeout_ms: u64, now: Timestamp) {
     if timeout_ms != NO_LIMIT {

@@ -1,4 +1,5 @@
-//! What is done for many neighbours at once comes to the same as one by one.
+//! Checks that enqueuing, delivering and acking in batches gives the same result as doing so one
+//! message at a time.
 
 use proptest::prelude::*;
 
@@ -19,9 +20,10 @@ enum Call {
         prefetch: u16,
         no_ack: bool,
     },
-    /// Within this budget, and without so many of the latest ids.
+    /// Dispatches within this budget, excluding the given number of most recent ids.
     Dispatch(DispatchBudget, u64),
-    /// By this channel, whoever holds them: so many deliveries from this one on, but for every so manyth.
+    /// Settles `count` deliveries starting at `from`, skipping one in every `but_every`. The call
+    /// is made for the given channel, whichever channel holds them.
     Settle {
         holder: u64,
         from: usize,
@@ -29,9 +31,10 @@ enum Call {
         but_every: usize,
         how: Settlement,
     },
-    /// The message that is so many ids back, whatever its state.
+    /// Removes the message this many ids back, whatever its state.
     Forget(u64),
-    /// It leaves its line out of turn, and stays in the table.
+    /// Restores the message this many ids back as unacked. It leaves the ready queue out of order
+    /// and stays in the table.
     HoldAgain(u64),
     Wait(u64),
 }
@@ -79,7 +82,7 @@ impl Driver {
         }
     }
 
-    /// Answers all that can be seen afterwards.
+    /// Runs the call and returns all state that is observable afterwards.
     fn play(&mut self, call: &Call) -> impl PartialEq + std::fmt::Debug + use<> {
         let mut end = None;
         match *call {
@@ -188,7 +191,8 @@ impl Driver {
     }
 
     fn settle(&mut self, holder: HolderId, ids: &[EntryId], how: Settlement) {
-        // Limits are looked at when all that a call returns is back.
+        // Requeues are not split: limits are enforced only after a call has requeued all its
+        // messages.
         let is_apart = !self.at_once && how == Settlement::Ack;
         for ids in ids.chunks(if is_apart { 1 } else { usize::MAX }) {
             self.queue.settle(self.now, holder, ids, how, &mut self.out);

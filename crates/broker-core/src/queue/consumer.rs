@@ -1,62 +1,65 @@
-//! A consumer as its queue knows it.
+//! A queue's view of a consumer: its options, its state and the reasons for which it is paused.
 
 use std::ops::{BitOr, BitOrAssign};
 
 use super::entry::{ConsumerId, HolderId};
 use crate::names::ConsumerTag;
 
-/// Reasons for which a consumer is given nothing; it gets messages again when none is left.
+/// A set of reasons for which a consumer gets no deliveries. Deliveries resume when the set is
+/// empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Pause(u8);
 
 impl Pause {
-    /// None.
+    /// The empty set: the consumer is not paused.
     pub const NONE: Pause = Pause(0);
-    /// What waits to be written to its connection is enough.
+    /// Too much data is waiting to be written to the consumer's connection.
     pub const WINDOW: Pause = Pause(1);
     /// The client stopped its channel with `channel.flow`.
     pub const CHANNEL_FLOW: Pause = Pause(2);
-    /// The consumers' part of the memory is full.
+    /// The consumers' share of memory is full.
     pub const MEMORY: Pause = Pause(4);
-    /// Its user, or its vhost, has as much in hand as a limit allows.
+    /// The consumer's user or vhost has reached its limit of unacked deliveries.
     pub const TENANT: Pause = Pause(8);
-    /// Its connection is at another node, and what waits for the link there is enough.
+    /// The consumer's connection is on another node, and too much data is waiting for the link to
+    /// that node.
     pub const LINK: Pause = Pause(16);
 
-    /// It was late with a delivery and gets nothing more.
+    /// A delivery timed out, or the channel is about to be detached. The consumer gets nothing
+    /// more.
     pub(super) const LATE: Pause = Pause(1 << 5);
-    /// It is not the single active consumer, or about to step down.
+    /// The consumer is not the single active consumer, or is about to step down.
     pub(super) const BENCHED: Pause = Pause(1 << 6);
-    /// It is no consumer any more.
+    /// The slot has no consumer: it was cancelled, or the slot is for `basic.get`.
     pub(super) const ENDED: Pause = Pause(1 << 7);
 
-    /// The reasons that callers give.
+    /// Returns only the reasons that callers may set, without those that the machine sets itself.
     pub(super) fn given(self) -> Pause {
         self.without(Pause::LATE | Pause::BENCHED | Pause::ENDED)
     }
 
-    /// Whether this is one of the reasons.
+    /// Returns whether the set contains `reason`.
     pub fn contains(self, reason: Pause) -> bool {
         self.0 & reason.0 == reason.0
     }
 
-    /// The reasons that callers give, as a number.
+    /// Encodes the reasons that callers may set as a number.
     pub fn bits(self) -> u8 {
         self.given().0
     }
 
-    /// The other way round. Reasons that only the machine gives are left out.
+    /// Decodes the result of [`Pause::bits`]. Reasons that only the machine sets are dropped.
     pub fn from_bits(bits: u8) -> Pause {
         Pause(bits).given()
     }
 
-    /// Whether there is no reason.
+    /// Returns whether the set is empty.
     #[inline]
     pub fn is_none(self) -> bool {
         self.0 == 0
     }
 
-    /// These reasons without those of `other`.
+    /// Returns this set without the reasons in `other`.
     #[must_use]
     pub const fn without(self, other: Pause) -> Pause {
         Pause(self.0 & !other.0)
@@ -78,33 +81,35 @@ impl BitOrAssign for Pause {
     }
 }
 
-/// Who wants to consume, and how.
+/// A consumer and the options of its `basic.consume`.
 #[derive(Clone, Debug)]
 pub struct Consumer {
-    /// Its number in the node.
+    /// The consumer's id, unique on the node.
     pub id: ConsumerId,
-    /// Its channel.
+    /// The consumer's channel.
     pub holder: HolderId,
-    /// Its name within the channel.
+    /// The consumer tag, unique within the channel.
     pub tag: ConsumerTag,
-    /// Most unsettled deliveries; 0 is no limit (quorum queues: `QUORUM_UNLIMITED_PREFETCH`).
+    /// Maximum number of unacked deliveries. 0 means no limit, or `QUORUM_UNLIMITED_PREFETCH` in a
+    /// quorum queue.
     pub prefetch: u16,
-    /// `x-priority`: higher ones are served first.
+    /// `x-priority`. Consumers with a higher priority are served first.
     pub priority: i64,
-    /// Wants to be alone. Quorum queues ignore it.
+    /// Whether it must be the queue's only consumer. Quorum queues ignore this.
     pub exclusive: bool,
-    /// Deliveries need no ack and take no credit.
+    /// Whether its deliveries need no ack and use no credit.
     pub no_ack: bool,
-    /// Its own `x-consumer-timeout` in milliseconds; none is the queue's.
+    /// The consumer's own `x-consumer-timeout`, in milliseconds. With `None`, the queue's timeout
+    /// applies.
     pub timeout_ms: Option<u64>,
-    /// The client understands a `basic.cancel` from the server.
+    /// Whether the client understands a `basic.cancel` from the server.
     pub cancel_notify: bool,
-    /// Reasons to give it nothing at first.
+    /// The reasons for which the consumer starts paused.
     pub paused: Pause,
 }
 
 impl Consumer {
-    /// A consumer with acks, no prefetch limit and priority 0.
+    /// Creates a consumer with manual acks, no prefetch limit and priority 0.
     pub fn new(id: ConsumerId, holder: HolderId, tag: ConsumerTag) -> Self {
         Self {
             id,
@@ -121,28 +126,28 @@ impl Consumer {
     }
 }
 
-/// What a consumer is to its queue.
+/// The activity status of a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConsumerState {
-    /// One of those that are served.
+    /// An ordinary consumer, which shares the messages with the others.
     Up,
-    /// The single active one.
+    /// The single active consumer.
     SingleActive,
-    /// Waits to become the single active one.
+    /// Waiting to become the single active consumer.
     Waiting,
-    /// Was late with a delivery; its channel is about to be closed.
+    /// A delivery timed out, and the consumer's channel is about to be closed.
     TimedOut,
 }
 
-/// A consumer, for listings.
+/// A consumer and its current state, for listings.
 #[derive(Clone, Copy, Debug)]
 pub struct ConsumerView<'a> {
-    /// As it was added.
+    /// The consumer as it was added.
     pub consumer: &'a Consumer,
-    /// What it is to the queue.
+    /// Its activity status.
     pub state: ConsumerState,
-    /// Reasons for which it is given nothing at the moment.
+    /// The reasons for which it is currently paused.
     pub paused: Pause,
-    /// Unsettled deliveries.
+    /// The number of its unacked deliveries.
     pub unacked: u32,
 }

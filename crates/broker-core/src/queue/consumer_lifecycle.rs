@@ -1,4 +1,4 @@
-//! Who is served: consumers come, pause and go.
+//! Adding, pausing, resuming and cancelling consumers, and detaching channels.
 
 use super::consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 use super::consumer_slots::{Lease, NO_LIMIT, Role};
@@ -14,7 +14,7 @@ use crate::settlement::{ReturnCause, Settlement};
 use crate::time::Timestamp;
 
 impl<C: Handle> QueueMachine<C> {
-    /// Adds a consumer. Nothing is handed out.
+    /// Adds a consumer. Does not deliver anything.
     // rabbitmq: basic.consume
     pub fn add_consumer(
         &mut self,
@@ -40,8 +40,9 @@ impl<C: Handle> QueueMachine<C> {
         Ok(())
     }
 
-    /// What an earlier consumer of the same channel and tag still holds counts as the new one's.
-    // rabbitmq: quorum, a consumer is its channel's process and its tag
+    /// Finds the slot of a cancelled consumer with the same channel and tag. In a quorum queue, its
+    /// unacked deliveries count as the new consumer's.
+    // rabbitmq: quorum, a consumer is identified by its channel's process and its tag
     fn left_by(&self, consumer: &Consumer) -> Option<u32> {
         if self.rules.kind == QueueKind::Classic || consumer.no_ack {
             return None;
@@ -74,7 +75,7 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     fn exclusive_consumer(&self) -> bool {
-        // An exclusive consumer is the only one.
+        // An exclusive consumer is always the only one, so scan only in that case.
         self.leases.consumers() == 1
             && self
                 .leases
@@ -82,7 +83,7 @@ impl<C: Handle> QueueMachine<C> {
                 .any(|(_, lease)| lease.consumer().is_some_and(|c| c.exclusive))
     }
 
-    /// Most deliveries that the consumer's prefetch lets it hold.
+    /// Returns the maximum number of unacked deliveries that the consumer's prefetch allows.
     pub(super) fn takes_at_once(&self, consumer: &Consumer) -> u64 {
         match (consumer.prefetch, self.rules.kind) {
             (0, QueueKind::Classic) => NO_LIMIT,
@@ -120,37 +121,39 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// Gives the consumer nothing for these reasons, until they are taken back.
+    /// Stops deliveries to the consumer until these reasons are cleared with [`Self::resume`].
     pub fn pause(&mut self, consumer: ConsumerId, why: Pause) {
         if let Some(at) = self.leases.find(consumer) {
             self.leases.get_mut(at).paused |= why.given();
         }
     }
 
-    /// The tag of a consumer.
+    /// Returns the tag of a consumer.
     pub fn tag_of(&self, consumer: ConsumerId) -> Option<&crate::ConsumerTag> {
         Some(&self.leases.get(self.leases.find(consumer)?).consumer()?.tag)
     }
 
-    /// The channel of a consumer.
+    /// Returns the channel of a consumer.
     pub fn holder_of(&self, consumer: ConsumerId) -> Option<HolderId> {
         Some(self.leases.get(self.leases.find(consumer)?).holder)
     }
 
-    /// The consumers of a channel.
+    /// Returns the consumers of a channel.
     pub fn consumers_of(&self, holder: HolderId) -> impl Iterator<Item = ConsumerId> {
         let leases = self.leases.of_holder(holder).into_iter();
         leases.filter_map(|at| self.leases.get(at).consumer)
     }
 
-    /// The channel is about to be detached: it gets nothing more, whatever others give back before it goes.
+    /// Stops all deliveries to a channel that is about to be detached, so that it does not get
+    /// messages that other channels requeue in the meantime.
     pub fn silence(&mut self, holder: HolderId) {
         for at in self.leases.of_holder(holder) {
             self.leases.get_mut(at).paused |= Pause::LATE;
         }
     }
 
-    /// Takes reasons back. Answers whether the consumer may be served, so that a dispatch pays.
+    /// Clears pause reasons. Returns whether the consumer can now receive, in which case the caller
+    /// should dispatch.
     pub fn resume(&mut self, consumer: ConsumerId, why: Pause) -> bool {
         let Some(at) = self.leases.find(consumer) else {
             return false;
@@ -161,8 +164,9 @@ impl<C: Handle> QueueMachine<C> {
         self.leases.get(at).is_queued()
     }
 
-    /// Gives no consumer more while its unsettled deliveries have so many bytes; `None` ends that.
-    /// The delivery that reaches the limit may go over. Answers whether a dispatch pays.
+    /// Limits the bytes of unacked deliveries per consumer; `None` removes the limit. The delivery
+    /// that reaches the limit may exceed it. Returns whether the limit grew, in which case the
+    /// caller should dispatch.
     pub fn set_byte_credit(&mut self, bytes: Option<u64>) -> bool {
         let bytes = bytes.unwrap_or(NO_LIMIT);
         let grows = bytes > self.byte_credit;
@@ -183,8 +187,8 @@ impl<C: Handle> QueueMachine<C> {
         grows
     }
 
-    /// Ends a consumer (`basic.cancel`). What it holds stays with its channel. Answers whether
-    /// there was one.
+    /// Cancels a consumer (`basic.cancel`). Its unacked deliveries stay with its channel. Returns
+    /// whether the consumer existed.
     // amqp 1.8.3.5
     pub fn remove_consumer(
         &mut self,
@@ -204,15 +208,15 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
-    /// The consumer is none any more. Its lease lives on while it holds something.
+    /// Removes the consumer from its slot. The slot remains while it has unacked deliveries.
     pub(super) fn end_consumer(&mut self, at: u32, by_timeout: bool) {
         self.rotation.leave(at, &mut self.leases);
         self.withdraw(at);
         self.leases.cancel(at, by_timeout);
     }
 
-    /// A channel is gone: its consumers end, and what it holds comes back, consumer by consumer
-    /// in order of hand-out.
+    /// Handles a closed channel: cancels its consumers and requeues its unacked deliveries,
+    /// consumer by consumer, in delivery order.
     // rabbitmq: quorum, channel closed
     pub fn detach(
         &mut self,
@@ -252,7 +256,7 @@ impl<C: Handle> QueueMachine<C> {
         places
     }
 
-    /// Consumers in no particular order of age, for listings.
+    /// Returns the consumers, for listings. They are not ordered by age.
     pub fn consumers(&self) -> impl Iterator<Item = ConsumerView<'_>> {
         self.leases.iter().filter_map(|(at, lease)| {
             let state = match (self.rules.single_active, self.active == Some(at)) {

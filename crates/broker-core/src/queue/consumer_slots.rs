@@ -1,6 +1,8 @@
-//! Everybody who holds or may hold deliveries of a queue: its consumers, those that were cancelled with
-//! deliveries outstanding, and channels that fetched. Each has a lease, found by number, consumer
-//! or holder.
+//! Consumer slots: the per-receiver state of a queue.
+//!
+//! A `ConsumerSlot` exists for everything that has or may get unacked deliveries: each consumer,
+//! each cancelled consumer with deliveries outstanding, and each channel that has unacked messages
+//! from `basic.get`. `ConsumerSlots` looks slots up by number, by consumer or by channel.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +15,17 @@ use super::round_robin::Neighbours;
 use super::unacked::HoldList;
 use crate::names::ConsumerTag;
 
-/// No limit, of credit or of time.
+/// Stands for unlimited credit or no timeout.
 pub(super) const NO_LIMIT: u64 = u64::MAX;
 
-/// What a lease is for.
+/// What a slot is used for.
 #[derive(Debug)]
 pub(super) enum Role {
-    /// A consumer that may be served.
+    /// A consumer that has not been cancelled.
     Consumer(Box<Consumer>),
-    /// A consumer that is gone, with deliveries that its channel may still settle.
+    /// A cancelled consumer with deliveries that its channel may still settle.
     Cancelled { by_timeout: bool },
-    /// What a channel fetched.
+    /// The messages that a channel fetched with `basic.get`.
     Fetch,
 }
 
@@ -32,23 +34,23 @@ pub(super) struct Lease {
     pub(super) holder: HolderId,
     pub(super) holds: HoldList,
     pub(super) role: Role,
-    /// Most unsettled deliveries.
+    /// Maximum number of unacked deliveries.
     pub(super) credit: u64,
-    /// Size of unsettled deliveries from which on it gets no more.
+    /// The slot gets no more deliveries while its unacked ones total at least this many bytes.
     pub(super) byte_credit: u64,
     pub(super) timeout_ms: u64,
-    /// Age of its consumer, or of itself if it never had one.
+    /// Sequence number of the slot's latest consumer, or of the slot itself if it never had one.
     pub(super) joined: u64,
-    /// Its own age, which is that of its first consumer.
+    /// Sequence number of the slot, which is that of its first consumer.
     pub(super) begun: u64,
     pub(super) priority: i64,
-    /// Reasons to give it nothing: those of callers and of the queue.
+    /// Pause reasons, both those set by callers and those set by the machine.
     pub(super) paused: Pause,
     pub(super) consumer: Option<ConsumerId>,
-    /// Who the consumer is, or was; none for fetches.
+    /// The current or former consumer. `None` for a `basic.get` slot.
     pub(super) who: Option<(ConsumerId, ConsumerTag)>,
     pub(super) no_ack: bool,
-    /// While it stands in the rotation.
+    /// Set while the slot is in a round-robin ring.
     pub(super) neighbours: Option<Neighbours>,
 }
 
@@ -60,7 +62,6 @@ impl Lease {
         }
     }
 
-    /// Whether it stands in the rotation.
     #[inline]
     pub(super) fn is_queued(&self) -> bool {
         self.neighbours.is_some()
@@ -70,23 +71,24 @@ impl Lease {
         (self.holder, self.consumer.is_some(), self.begun)
     }
 
-    /// Was late; gets nothing more.
+    /// Returns whether a delivery timed out, after which the slot gets nothing more.
     pub(super) fn is_late(&self) -> bool {
         self.paused.contains(Pause::LATE)
     }
 
-    /// As the single active consumer it makes room for another, when it holds nothing more.
+    /// Returns whether this single active consumer is to be replaced once it has no unacked
+    /// deliveries.
     pub(super) fn steps_down(&self) -> bool {
         self.is_late() || self.paused.contains(Pause::BENCHED)
     }
 
-    /// Whether it holds less than it may.
+    /// Returns whether the slot is below both its prefetch and its byte limit.
     #[inline]
     pub(super) fn has_credit(&self) -> bool {
         u64::from(self.holds.len()) < self.credit && self.holds.bytes() < self.byte_credit
     }
 
-    /// Whether it may be given a message.
+    /// Returns whether the slot has credit and is not paused.
     #[inline]
     pub(super) fn is_open(&self) -> bool {
         self.has_credit() && self.paused.is_none()
@@ -96,16 +98,16 @@ impl Lease {
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     slots: Vec<Option<Lease>>,
-    /// Made with the first lease: a queue that nobody serves takes little memory.
+    /// Allocated with the first slot, so that a queue without consumers uses little memory.
     register: Option<Box<Register>>,
     joined: u64,
 }
 
-/// A lease's holder, whether it has a consumer, and its age: a channel may have thousands of consumers, and has few
-/// leases without one.
+/// A slot's channel, whether it has a consumer, and its sequence number. The flag lets a search for
+/// the few slots without a consumer skip a channel's consumers, of which there may be thousands.
 type Key = (HolderId, bool, u64);
 
-/// Who has which slot.
+/// The free list, and the slot numbers by consumer and by channel.
 #[derive(Debug, Default)]
 struct Register {
     free: Vec<u32>,
@@ -135,7 +137,7 @@ impl Register {
 }
 
 impl Leases {
-    /// Leases of all roles.
+    /// Returns the number of slots of all roles.
     pub(super) fn len(&self) -> usize {
         let free = self.register.as_ref().map_or(0, |to| to.free.len());
         self.slots.len() - free
@@ -145,7 +147,7 @@ impl Leases {
         self.register.as_ref().map_or(0, |to| to.by_consumer.len())
     }
 
-    /// The age of whoever joins next.
+    /// Allocates the sequence number for the next slot or consumer.
     pub(super) fn next_age(&mut self) -> u64 {
         self.joined += 1;
         self.joined
@@ -162,7 +164,7 @@ impl Leases {
         at
     }
 
-    /// A consumer takes the place of one that is gone, with what that holds.
+    /// Puts a new consumer into a cancelled consumer's slot. It inherits the unacked deliveries.
     pub(super) fn renew(&mut self, at: u32, mut lease: Lease) -> u32 {
         self.change(at, |old| {
             lease.holds = std::mem::replace(&mut old.holds, HoldList::EMPTY);
@@ -172,7 +174,7 @@ impl Leases {
         at
     }
 
-    /// Changes what a lease is found by.
+    /// Changes fields that the slot is indexed by, and updates the index.
     fn change(&mut self, at: u32, change: impl FnOnce(&mut Lease)) {
         if let (Some(lease), Some(register)) = (&mut self.slots[at as usize], &mut self.register) {
             register.strike(lease);
@@ -181,20 +183,20 @@ impl Leases {
         }
     }
 
-    /// A live lease.
+    /// Returns the slot with this number, which must be in use.
     pub(super) fn get(&self, at: u32) -> &Lease {
         self.slots[at as usize]
             .as_ref()
             .expect("numbers are those of live leases")
     }
 
-    /// Whether a consumer has this lease.
+    /// Returns whether this slot exists and has a consumer.
     pub(super) fn is_consumer(&self, at: u32) -> bool {
         let lease = self.slots.get(at as usize).and_then(Option::as_ref);
         lease.is_some_and(|lease| lease.consumer.is_some())
     }
 
-    /// A live lease.
+    /// Returns the slot with this number, which must be in use.
     pub(super) fn get_mut(&mut self, at: u32) -> &mut Lease {
         self.slots[at as usize]
             .as_mut()
@@ -205,7 +207,7 @@ impl Leases {
         self.register.as_ref()?.by_consumer.get(&consumer).copied()
     }
 
-    /// From the oldest.
+    /// Returns a channel's slots, oldest first.
     pub(super) fn of_holder(&self, holder: HolderId) -> SmallVec<[u32; 2]> {
         let all = self.of(holder, false).chain(self.of(holder, true));
         let mut leases: SmallVec<[u32; 2]> = all.collect();
@@ -213,7 +215,7 @@ impl Leases {
         leases
     }
 
-    /// The oldest of a channel's leases without a consumer that is such.
+    /// Returns the channel's oldest slot that has no consumer and matches the predicate.
     pub(super) fn find_left(&self, holder: HolderId, such: impl Fn(&Lease) -> bool) -> Option<u32> {
         self.of(holder, false).find(|at| such(self.get(*at)))
     }
@@ -224,12 +226,12 @@ impl Leases {
         found.into_iter().flatten().map(|(_, at)| *at)
     }
 
-    /// What this channel fetches goes here.
+    /// Returns the slot for the channel's `basic.get` deliveries.
     pub(super) fn fetches_of(&self, holder: HolderId) -> Option<u32> {
         self.find_left(holder, |lease| matches!(lease.role, Role::Fetch))
     }
 
-    /// The consumer is no longer one; its deliveries stay.
+    /// Marks the slot's consumer as cancelled. Its unacked deliveries stay.
     pub(super) fn cancel(&mut self, at: u32, by_timeout: bool) {
         self.change(at, |lease| {
             lease.role = Role::Cancelled { by_timeout };
@@ -238,7 +240,7 @@ impl Leases {
         });
     }
 
-    /// Ends a lease without a consumer or deliveries.
+    /// Frees the slot if it has neither a consumer nor unacked deliveries.
     pub(super) fn end_if_idle(&mut self, at: u32) {
         let lease = self.get(at);
         if lease.consumer.is_some() || lease.holds.len() > 0 {
@@ -250,7 +252,7 @@ impl Leases {
         register.free.push(at);
         register.by_holder.remove(&key);
         if register.free.len() == self.slots.len() {
-            // Nobody is left: the memory goes back.
+            // No slot is in use: free the memory.
             *self = Self {
                 joined: self.joined,
                 ..Self::default()
@@ -258,7 +260,7 @@ impl Leases {
         }
     }
 
-    /// All leases with their numbers.
+    /// Returns all slots with their numbers.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Lease)> {
         let slots = self.slots.iter().enumerate();
         slots.filter_map(|(at, lease)| Some((at as u32, lease.as_ref()?)))

@@ -1,4 +1,4 @@
-//! How much of what is in a queue, kept as it changes.
+//! Message and byte counts of a queue, maintained incrementally.
 
 use super::handle::Handle;
 use super::machine::QueueMachine;
@@ -6,52 +6,53 @@ use super::message::State;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
 
-/// What a queue holds. All of it is counted as it changes, none is computed on demand.
+/// A snapshot of a queue's counters. All are maintained incrementally, so reading them needs no
+/// scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueCounts {
-    /// Messages that wait for consumers, returned ones included.
+    /// Messages that are waiting for a consumer, including returned ones.
     pub ready: u64,
-    /// Their bytes, as the length limits count them.
+    /// Bytes of ready messages, as the length limits count them.
     pub ready_bytes: u64,
-    /// Messages that are handed out.
+    /// Messages that are delivered and not yet settled.
     pub unacked: u64,
-    /// Their bytes.
+    /// Bytes of unacked messages.
     pub unacked_bytes: u64,
-    /// Ready messages in the line of returns (quorum queues).
+    /// Ready messages that were returned and are delivered first (quorum queues).
     pub returned: u64,
-    /// Returned messages that are held back.
+    /// Returned messages that are waiting for their retry delay to end.
     pub delayed: u64,
-    /// Their bytes.
+    /// Bytes of delayed messages.
     pub delayed_bytes: u64,
-    /// Dead messages that wait for the confirms of their targets.
+    /// Pending dead letters, which are waiting for their targets to confirm.
     pub dead_lettering: u64,
-    /// Their bytes.
+    /// Bytes of pending dead letters.
     pub dead_lettering_bytes: u64,
-    /// Messages, whatever they are doing, whose publishers want them kept.
+    /// Persistent messages, in any state.
     pub persistent: u64,
-    /// Their bytes.
+    /// Bytes of persistent messages.
     pub persistent_bytes: u64,
-    /// Consumers, waiting ones included.
+    /// Consumers, including those waiting to become the single active consumer.
     pub consumers: u64,
-    /// Whether there ever was one: what auto-delete asks.
+    /// Whether the queue has ever had a consumer. Auto-delete depends on this.
     pub had_consumers: bool,
-    /// Settlements of deliveries that nobody held: late ones, mostly.
+    /// Settlements of deliveries that the channel did not hold, mostly because they had timed out.
     pub late_settles: u64,
 }
 
 impl QueueCounts {
-    /// All messages.
+    /// Returns the number of messages in all states.
     pub fn messages(&self) -> u64 {
         self.ready + self.unacked + self.delayed + self.dead_lettering
     }
 
-    /// All bytes: what `capacity` is compared with.
+    /// Returns the bytes of messages in all states. This is what `capacity` is compared with.
     pub fn bytes(&self) -> u64 {
         self.ready_bytes + self.unacked_bytes + self.delayed_bytes + self.dead_lettering_bytes
     }
 }
 
-/// Messages and bytes in one state.
+/// A number of messages and their total bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Amount {
     pub(super) messages: u64,
@@ -100,7 +101,7 @@ impl Amounts {
 }
 
 impl<C: Handle> QueueMachine<C> {
-    /// What the queue holds.
+    /// Returns the queue's counters.
     pub fn counts(&self) -> QueueCounts {
         let persistent = self.table.persistent();
         QueueCounts {
@@ -121,8 +122,8 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// Ready messages and consumers, as whoever declares the queue is told.
-    // rabbitmq: of a quorum queue with a single active consumer, those that wait do not count
+    /// Returns the ready message count and the consumer count for `queue.declare-ok`.
+    // rabbitmq: a quorum queue with a single active consumer does not count waiting consumers
     pub fn declared_counts(&self) -> (u64, u64) {
         let counts = self.counts();
         let one_counts = self.rules.kind == QueueKind::Quorum && self.rules.single_active;
@@ -130,19 +131,20 @@ impl<C: Handle> QueueMachine<C> {
         (counts.ready, counts.consumers.min(consumers_max))
     }
 
-    /// When the first and the last of the messages that are held back are ready again.
+    /// Returns the times at which the first and the last delayed message become ready again.
     pub fn delayed_until(&self) -> Option<(Timestamp, Timestamp)> {
         let delayed = self.delayed.as_ref()?;
         Some((delayed.next_due()?, delayed.last_due()?))
     }
 
-    /// Ready messages of each priority that has any, from the highest; returned ones are apart.
+    /// Returns the number of ready messages for each priority that has any, highest first. A quorum
+    /// queue's returned messages are not included.
     pub fn ready_by_priority(&self) -> impl Iterator<Item = (u8, u64)> {
         self.ready.by_priority()
     }
 
-    /// Bytes of memory that the machine takes, contents not followed. Costs a pass over the
-    /// chunks.
+    /// Returns the bytes of memory that the machine uses, excluding what content handles point to.
+    /// Costs a pass over the chunks.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.table.memory_bytes()

@@ -1,7 +1,8 @@
-//! Dead messages of an at-least-once queue that wait for the confirms of their targets.
+//! The dead letters of an at-least-once queue that their targets have not yet confirmed.
 //!
-//! At most `DEAD_LETTERS_IN_FLIGHT_MAX` are on their way at one time, in order of death; those that no
-//! target took rest and are tried again.
+//! They are published in the order in which they were dead-lettered, with at most
+//! `DEAD_LETTERS_IN_FLIGHT_MAX` in flight at a time. Those that the targets did not accept are
+//! retried after a delay.
 
 use std::collections::VecDeque;
 
@@ -26,7 +27,8 @@ impl DeadLetters {
         self.waiting.push_back(place);
     }
 
-    /// The next one to publish, if one more may be on its way.
+    /// Marks the next waiting dead letter as in flight and returns it, unless the in-flight limit
+    /// is reached.
     pub(super) fn send(&mut self) -> Option<Place> {
         if self.sent.len() >= DEAD_LETTERS_IN_FLIGHT_MAX {
             return None;
@@ -36,7 +38,7 @@ impl DeadLetters {
         Some(place)
     }
 
-    /// The targets did not take it.
+    /// Schedules a retry of an in-flight dead letter that its targets did not accept.
     pub(super) fn rest(&mut self, place: Place, now: Timestamp) {
         if let Some(at) = self.sent.iter().position(|sent| *sent == place) {
             self.sent.remove(at);
@@ -45,7 +47,7 @@ impl DeadLetters {
         }
     }
 
-    /// Those that have rested enough wait again.
+    /// Moves dead letters whose retry time has come back to the waiting list.
     pub(super) fn wake(&mut self, now: Timestamp) {
         while let Some(place) = self.resting.first_due(now) {
             self.resting.remove(place);
@@ -57,7 +59,7 @@ impl DeadLetters {
         self.resting.next_due()
     }
 
-    /// It has left the queue.
+    /// Forgets a dead letter whose message has left the queue.
     pub(super) fn remove(&mut self, place: Place) {
         if let Some(at) = self.sent.iter().position(|sent| *sent == place) {
             self.sent.remove(at);
@@ -68,7 +70,7 @@ impl DeadLetters {
         }
     }
 
-    /// Any one of them.
+    /// Returns any one pending dead letter.
     pub(super) fn first(&self) -> Option<Place> {
         let oldest = self.sent.first().or_else(|| self.waiting.front());
         oldest.copied().or_else(|| self.resting.first())

@@ -1,5 +1,8 @@
-//! What time does to a queue: messages expire, returns come due, deliveries are late, dead
-//! letters are tried again, and an unused queue ends.
+//! The time-driven rules of a queue: message expiry, delayed retry, consumer timeouts, dead-letter
+//! retries and the expiry of an unused queue.
+//!
+//! The machine has no timers. The driver reads `next_deadline` and calls `on_deadline` at that
+//! time.
 
 use super::consumer_slots::{Lease, NO_LIMIT, Role};
 use super::dispatch::anyone;
@@ -17,7 +20,7 @@ use crate::settlement::{ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
 impl<C: Handle> QueueMachine<C> {
-    /// When `on_deadline` wants to be called next; a moment that has passed when work is left.
+    /// Returns when `on_deadline` should be called next. The time is in the past if work remains.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         if self.is_suspended {
             return None;
@@ -37,8 +40,8 @@ impl<C: Handle> QueueMachine<C> {
         moments.into_iter().flatten().min()
     }
 
-    /// Does what is due. At most `WORK_PER_CALL_MAX` messages of each kind are moved; nothing is
-    /// handed out.
+    /// Does the work that is due, for at most `WORK_PER_CALL_MAX` messages of each kind. Does not
+    /// dispatch.
     pub fn on_deadline(&mut self, now: Timestamp, out: &mut Effects<C>) {
         self.end_delays(now);
         self.take_back_late(now, out);
@@ -54,10 +57,10 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// When the queue ends for lack of use.
+    /// Returns when the queue expires for being unused.
     // rabbitmq: x-expires
     fn unused_until(&self) -> Option<Timestamp> {
-        // rabbitmq: a quorum queue does not expire while somebody has a message of it
+        // rabbitmq: a quorum queue does not expire while it has unacked messages
         let is_held = self.rules.kind == QueueKind::Quorum && self.amounts.unacked.messages > 0;
         if self.leases.consumers() > 0 || self.expiry_told || is_held {
             return None;
@@ -76,8 +79,8 @@ impl<C: Handle> QueueMachine<C> {
             .min()
     }
 
-    /// Expired messages leave from the heads of the lines only, unless the queue's settings let
-    /// them leave from anywhere.
+    /// Dead-letters or drops expired messages. Only the heads of the ready queue are checked,
+    /// unless the settings enable `expire_anywhere`.
     // rabbitmq: queues, ttl and expiry
     pub fn expire(&mut self, now: Timestamp, out: &mut Effects<C>) {
         if self.is_suspended {
@@ -99,7 +102,8 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// A message is ready that ends at this moment.
+    /// Adds a message that has become ready to the expiry heap, if the queue has one and the
+    /// message expires.
     pub(super) fn watch_expiry(&mut self, place: Place, expires_at: Option<Timestamp>) {
         let (Some(expiring), Some(at)) = (&mut self.expiring, expires_at) else {
             return;
@@ -111,8 +115,8 @@ impl<C: Handle> QueueMachine<C> {
         expiring.add(at, place);
     }
 
-    /// The settings may say something else about where messages expire. Costs a pass over the
-    /// messages when they do.
+    /// Builds or drops the expiry heap if the `expire_anywhere` setting has changed. Building it
+    /// costs a pass over the messages.
     pub(super) fn reset_expiring(&mut self) {
         if self.rules.expire_anywhere == self.expiring.is_some() {
             return;
@@ -137,7 +141,7 @@ impl<C: Handle> QueueMachine<C> {
         })
     }
 
-    /// Returns that were held back go to the line of returns.
+    /// Makes delayed messages ready once their retry time has come.
     // rabbitmq: quorum, delayed retry
     fn end_delays(&mut self, now: Timestamp) {
         for _ in 0..WORK_PER_CALL_MAX {
@@ -158,10 +162,10 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    // --- Deliveries that are late. ---
+    // --- Consumer timeouts. ---
 
-    /// A fresh timeout for the delivery: its clock starts again. Answers whether the channel
-    /// holds it.
+    /// Restarts the consumer timeout of one delivery. Returns whether the channel holds that
+    /// delivery.
     pub fn extend(&mut self, now: Timestamp, holder: HolderId, id: EntryId) -> bool {
         let Some((place, hold)) = self.held_by(holder, id) else {
             return false;
@@ -178,16 +182,16 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
-    /// The clock was set: for how long deliveries are out and the queue is unused counts from now. Costs a pass over the
-    /// deliveries.
+    /// Handles a jump of the system clock: consumer timeouts and the queue's idle time restart from
+    /// `now`. Costs a pass over the unacked deliveries.
     pub fn clock_was_set(&mut self, now: Timestamp) {
         self.holds.begin_anew(now);
         self.last_used = now;
         self.late_from = self.earliest_late();
     }
 
-    /// Timeouts have changed: leases without their own follow, and the next late moment is
-    /// looked for again.
+    /// Applies a changed queue timeout to the slots that have none of their own, and recomputes the
+    /// next timeout.
     pub(super) fn reset_timeouts(&mut self) {
         for lease in self.leases.iter_mut() {
             let own = lease.consumer().and_then(|consumer| consumer.timeout_ms);
@@ -203,7 +207,7 @@ impl<C: Handle> QueueMachine<C> {
             .min()
     }
 
-    /// When the oldest delivery of a lease is late.
+    /// Returns when the slot's oldest delivery times out.
     fn late_at(&self, lease: &Lease) -> Option<Timestamp> {
         if lease.timeout_ms == NO_LIMIT {
             return None;
@@ -256,7 +260,8 @@ impl<C: Handle> QueueMachine<C> {
             timeout_ms: lease.timeout_ms,
             action,
         };
-        // First nobody of the channel is served, then messages come back.
+        // Stop deliveries to the offender before requeuing, so that it does not get the messages
+        // again.
         self.act_on_late(at, action, out);
         let late = self.late_places(at, now, *work);
         *work -= late.len() as u32;
@@ -271,11 +276,12 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// What RabbitMQ does to a consumer that it can cancel, it does to a channel otherwise.
+    /// Chooses the reaction to a timeout. As in RabbitMQ, the channel is closed if there is no
+    /// consumer that can be cancelled.
     fn timeout_action(&self, lease: &Lease) -> TimeoutAction {
         match (self.rules.timeout_action, &lease.role) {
             (ConsumerTimeoutAction::Return, _) => TimeoutAction::ReturnOnly,
-            // The consumer has paid already.
+            // An earlier timeout has already cancelled the consumer.
             (ConsumerTimeoutAction::Cancel, Role::Cancelled { by_timeout: true }) => {
                 TimeoutAction::ReturnOnly
             }
@@ -332,9 +338,9 @@ impl<C: Handle> QueueMachine<C> {
             .then(|| self.holds.get(hold).since + Millis(lease.timeout_ms))
     }
 
-    // --- Dead letters that wait for their targets. ---
+    // --- Pending dead letters. ---
 
-    /// All targets have confirmed these dead letters: they leave the queue.
+    /// Removes dead letters that all their targets have confirmed.
     // rabbitmq: quorum, at-least-once
     pub fn dead_lettered(&mut self, ids: &[EntryId], out: &mut Effects<C>) {
         for id in ids {
@@ -345,7 +351,8 @@ impl<C: Handle> QueueMachine<C> {
         self.send_dead_letters(out);
     }
 
-    /// Not every target took these dead letters: they rest for `DEAD_LETTER_RETRY_MS`.
+    /// Schedules a retry, after `DEAD_LETTER_RETRY_MS`, of dead letters that at least one target
+    /// did not accept.
     // rabbitmq: dead_letter_worker_publisher_confirm_timeout
     pub fn dead_letter_failed(&mut self, now: Timestamp, ids: &[EntryId], out: &mut Effects<C>) {
         for id in ids {
@@ -392,14 +399,15 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// Whether there are dead letters that no target took.
+    /// Returns whether any dead letter failed and is waiting for a retry.
     pub fn has_held_dead_letters(&self) -> bool {
         self.dead
             .as_ref()
             .is_some_and(|dead| dead.next_due().is_some())
     }
 
-    /// The targets may take now what they did not take before: what rests is tried again.
+    /// Retries all failed dead letters now. Call this when the targets may accept what they did not
+    /// before.
     pub fn retry_dead_letters(&mut self, out: &mut Effects<C>) {
         if let Some(dead) = &mut self.dead {
             dead.wake(Timestamp(u64::MAX));
@@ -407,7 +415,8 @@ impl<C: Handle> QueueMachine<C> {
         self.send_dead_letters(out);
     }
 
-    /// The settings no longer ask for them.
+    /// Drops all pending dead letters, because the settings no longer ask for at-least-once
+    /// dead-lettering.
     // rabbitmq: quorum, policy change to at-most-once
     pub(super) fn drop_dead_letters(&mut self, out: &mut Effects<C>) {
         while let Some(place) = self.dead.as_ref().and_then(|dead| dead.first()) {
@@ -417,7 +426,8 @@ impl<C: Handle> QueueMachine<C> {
     }
 }
 
-/// Whether a message is still ready that ends at this moment.
+/// Returns whether the message at this position is still ready and expires at `at`, which makes its
+/// expiry heap entry valid.
 fn ends_at<C: Handle>(table: &Table<C>, place: Place, at: Timestamp) -> bool {
     table
         .get(place)

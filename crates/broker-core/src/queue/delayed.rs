@@ -1,5 +1,5 @@
-//! Messages that wait for a moment, by that moment: returns that are held back, dead letters
-//! that rest before they are tried again.
+//! Messages ordered by the time at which they are due. Used for delayed returns and for dead
+//! letters that are waiting for a retry.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
 pub(super) struct Delayed {
-    /// Those of one moment in the order in which they came.
+    /// Keyed by due time and then by order of insertion.
     by_due: BTreeMap<(Timestamp, u64), Place>,
     keys: FxHashMap<Place, (Timestamp, u64)>,
     arrivals: u64,
@@ -37,7 +37,7 @@ impl Delayed {
         true
     }
 
-    /// When this one is due.
+    /// Returns when this message is due.
     pub(super) fn due_of(&self, place: Place) -> Option<Timestamp> {
         self.keys.get(&place).map(|(due, _)| *due)
     }
@@ -50,12 +50,12 @@ impl Delayed {
         self.by_due.first_key_value().map(|((due, _), _)| *due)
     }
 
-    /// The first, whatever its moment.
+    /// Returns the earliest message, whether or not it is due.
     pub(super) fn first(&self) -> Option<Place> {
         self.by_due.first_key_value().map(|(_, place)| *place)
     }
 
-    /// The first, if its moment has come.
+    /// Returns the earliest message if it is due.
     pub(super) fn first_due(&self, now: Timestamp) -> Option<Place> {
         self.by_due
             .first_key_value()

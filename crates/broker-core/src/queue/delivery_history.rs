@@ -1,8 +1,9 @@
-//! What live messages went through: how their last attempts ended, what the application said of
-//! them, and how often one consumer gave one back within a minute.
+//! The delivery histories of live messages: how their last attempts ended, the reason that the
+//! application gave, and how often one consumer returned a message within a minute.
 //!
-//! Known to the leader only and gone with a restart: counts that rules depend on are the
-//! messages' own. Only messages that somebody held are in here, and no more than a bound.
+//! Histories exist only on the leader and are lost on restart. The counts that rules depend on are
+//! stored in the messages themselves. Only messages that have been delivered have a history, and
+//! the number of histories is bounded.
 
 use rustc_hash::FxHashMap;
 
@@ -12,14 +13,14 @@ use crate::dead_letter::{Attempt, Past, REASON_BYTES_MAX};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
 
-/// Messages of one queue whose past is remembered at a time: 10 MiB at most. Others are treated
-/// as if nothing had happened to them.
+/// Maximum number of messages per queue whose delivery history is kept. That is at most 10 MiB,
+/// plus reasons and long attempt lists. Further messages are treated as having no history.
 pub const PASTS_KEPT_MAX: usize = 1 << 16;
 
-/// The time in which returns are counted for a poison loop, in milliseconds.
+/// The window in which returns are counted to detect a poison loop, in milliseconds.
 const POISON_LOOP_WINDOW_MS: u64 = 60_000;
 
-/// Whose return it was.
+/// The channel and consumer that returned a message.
 pub(super) type Giver = (HolderId, Option<ConsumerId>);
 
 #[derive(Debug, Default)]
@@ -28,7 +29,7 @@ struct Memory {
     returns: Returns,
 }
 
-/// Returns by one giver since a moment.
+/// Counts the returns of one message by one consumer since the window began.
 #[derive(Debug, Default)]
 struct Returns {
     by: Option<Giver>,
@@ -38,8 +39,7 @@ struct Returns {
 }
 
 impl Returns {
-    /// Counts one more. Answers how many there were when that is the first time within the
-    /// window that they are more than `limit`.
+    /// Counts a return. Returns the count the first time it exceeds `limit` within the window.
     fn count(&mut self, now: Timestamp, by: Giver, limit: u32) -> Option<u32> {
         let is_over = now.since(self.from).0 >= POISON_LOOP_WINDOW_MS;
         if self.by != Some(by) || is_over {
@@ -74,14 +74,14 @@ impl Pasts {
         self.by_place.is_empty()
     }
 
-    /// An attempt has ended.
+    /// Records a finished delivery attempt.
     pub(super) fn add(&mut self, place: Place, attempt: Attempt, consumer: Option<ConsumerTag>) {
         if let Some(memory) = self.of(place) {
             memory.past.add(attempt, consumer);
         }
     }
 
-    /// A return that may be one too many; see [`Returns::count`].
+    /// Counts a return for poison-loop detection. See [`ReturnWindow::record`].
     pub(super) fn returned(
         &mut self,
         place: Place,
@@ -92,7 +92,8 @@ impl Pasts {
         self.of(place)?.returns.count(now, by, limit)
     }
 
-    /// The application's word on a message. Answers whether it is remembered.
+    /// Stores the application's reason for a message. Returns false if the history limit is
+    /// reached.
     pub(super) fn say(&mut self, place: Place, reason: &str) -> bool {
         let Some(memory) = self.of(place) else {
             return false;
@@ -105,7 +106,7 @@ impl Pasts {
         self.by_place.get(&place).map(|memory| &memory.past)
     }
 
-    /// The message has left.
+    /// Removes and returns the history of a message that is leaving the queue.
     pub(super) fn take(&mut self, place: Place) -> Option<Past> {
         let taken = self.by_place.remove(&place)?;
         let (len, capacity) = (self.by_place.len(), self.by_place.capacity());
@@ -121,7 +122,7 @@ impl Pasts {
     }
 }
 
-/// As much of a reason as is kept, ending with a whole character.
+/// Truncates a reason to `REASON_BYTES_MAX`, at a character boundary.
 fn cut(reason: &str) -> &str {
     &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]
 }

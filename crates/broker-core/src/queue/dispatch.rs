@@ -1,4 +1,4 @@
-//! Handing messages out: to consumers in turn, or to a channel that asks.
+//! Delivering messages: round robin to consumers, or to a channel that calls `basic.get`.
 
 use super::batch_delivery::{Receivers, delivery, last_delivery, note_late};
 use super::consumer_slots::{Lease, NO_LIMIT, Role};
@@ -16,27 +16,27 @@ use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
 use crate::time::{Millis, Timestamp};
 
-/// How much one call may hand out. What is handed out is taken off.
+/// The most that one dispatch call may deliver. The call subtracts what it delivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DispatchBudget {
-    /// Messages; expired ones count.
+    /// Number of messages. Expired messages count too.
     pub messages: u32,
-    /// Bytes; the last message may go over.
+    /// Number of bytes. The last message may exceed it.
     pub bytes: u64,
 }
 
 /// Why a dispatch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DispatchEnd {
-    /// Nothing is ready.
+    /// No message is ready.
     Empty,
-    /// No consumer can be given anything.
+    /// No consumer can receive a message.
     NoCredit,
-    /// The budget is used up: call again.
+    /// The budget is used up. Call again.
     Budget,
 }
 
-/// Every message is below it.
+/// An id bound that every message is below.
 const NO_END: EntryId = EntryId(u64::MAX);
 
 /// One message, of any size.
@@ -45,10 +45,10 @@ const ONE: Amount = Amount {
     bytes: u64::MAX,
 };
 
-/// What happened to the message that is next.
+/// What happened to the next ready message.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
-    /// It was handed out, and maybe some behind it.
+    /// It was delivered, possibly with messages that follow it.
     Delivered(Amount),
     Expired,
     NoCredit,
@@ -56,7 +56,7 @@ pub(super) enum Step {
 }
 
 impl<C: Handle> QueueMachine<C> {
-    /// Hands ready messages to consumers that can be given some, within the budget.
+    /// Delivers ready messages to consumers that can receive them, within the budget.
     // rabbitmq: queues, consumers
     pub fn dispatch(
         &mut self,
@@ -67,8 +67,8 @@ impl<C: Handle> QueueMachine<C> {
         self.dispatch_asking(now, budget, out, &mut anyone)
     }
 
-    /// The same, but before a consumer is given a message that it will have to settle, the caller
-    /// is asked whether it may take one. One that may not is paused for [`Pause::TENANT`].
+    /// Like [`Self::dispatch`], but calls `may_take` before each delivery that needs an ack. A
+    /// consumer for which it returns false is paused with [`Pause::TENANT`].
     pub fn dispatch_asking(
         &mut self,
         now: Timestamp,
@@ -85,10 +85,11 @@ impl<C: Handle> QueueMachine<C> {
         DispatchEnd::Budget
     }
 
-    /// The same for messages below an id.
+    /// Like [`Self::dispatch_with_quota`], but delivers only messages with ids below `end`.
     ///
     /// # Errors
-    /// The message that is next, if it is not below and a consumer waits for it.
+    /// Returns the id of the next message if it is not below `end` and a consumer is waiting for
+    /// it.
     pub fn dispatch_below(
         &mut self,
         end: EntryId,
@@ -114,12 +115,13 @@ impl<C: Handle> QueueMachine<C> {
         Ok(DispatchEnd::Budget)
     }
 
-    /// The message that is handed out next, unless it has expired.
+    /// Returns the next message to be delivered. It may turn out to have expired.
     pub fn next_ready(&self) -> Option<EntryId> {
         self.table.id_at(self.ready.head()?.place)
     }
 
-    /// Takes a step, for messages below an id, off the budget; answers why there was none.
+    /// Runs one dispatch step for messages below `end` and charges it to the budget. Returns the
+    /// reason if no step was possible.
     #[inline(always)]
     fn step_within(
         &mut self,
@@ -149,7 +151,7 @@ impl<C: Handle> QueueMachine<C> {
         None
     }
 
-    /// Deals with the message that is next.
+    /// Delivers or expires the next ready message.
     pub(super) fn step(
         &mut self,
         now: Timestamp,
@@ -159,7 +161,8 @@ impl<C: Handle> QueueMachine<C> {
         self.stride(now, (NO_END, ONE), out, may_take)
     }
 
-    /// The same, and if it is handed out, so are its neighbours that are next and below an id, until that is so much.
+    /// Delivers or expires the next ready message. After a delivery, continues with the adjacent
+    /// ready messages below `end`, until the amount `most` is reached.
     #[inline(always)]
     fn stride(
         &mut self,
@@ -206,7 +209,7 @@ impl<C: Handle> QueueMachine<C> {
         step
     }
 
-    /// A message that was taken out is held by this lease.
+    /// Makes an unlinked message an unacked delivery of slot `at`.
     pub(super) fn place_held(&mut self, place: Place, at: u32, now: Timestamp) {
         let Some(message) = self.table.get_mut(place) else {
             return;
@@ -218,7 +221,8 @@ impl<C: Handle> QueueMachine<C> {
         note_late(&mut self.late_from, lease.timeout_ms, now);
     }
 
-    /// `basic.get`: the next message, for this channel. Messages that have expired before it go.
+    /// Handles `basic.get`: delivers the next message to this channel. Expired messages ahead of it
+    /// are removed first.
     // rabbitmq: basic.get
     pub fn get(
         &mut self,
@@ -231,7 +235,7 @@ impl<C: Handle> QueueMachine<C> {
             return Err(QueueFault::SingleActiveConsumerGet);
         }
         self.touch(now);
-        // The millisecond of grace that a time to live of 0 has is for waiting consumers.
+        // A TTL of 0 has one millisecond of grace, which applies only to waiting consumers.
         let Some(head) = self.unexpired_head(now + Millis(1), out) else {
             return Ok(None);
         };
@@ -270,7 +274,7 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// The lease of what this channel fetches.
+    /// Returns the slot for this channel's `basic.get` deliveries, creating it if necessary.
     pub(super) fn fetch_lease(&mut self, holder: HolderId) -> Result<u32, QueueFault> {
         if let Some(at) = self.leases.fetches_of(holder) {
             return Ok(at);
@@ -298,7 +302,7 @@ impl<C: Handle> QueueMachine<C> {
     }
 }
 
-/// Nobody limits what consumers have in hand.
+/// A `may_take` callback that puts no quota on unacked deliveries.
 #[inline]
 pub(super) fn anyone(_: ConsumerId, _: HolderId) -> bool {
     true

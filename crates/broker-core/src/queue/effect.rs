@@ -1,217 +1,226 @@
-//! What a queue wants done, and what it is told. Data only.
+//! The outputs of the queue state machine: effects, results and errors. This module has only data
+//! types.
 
 use super::entry::{ConsumerId, EntryId, HolderId};
 use crate::dead_letter::{DeathReason, Past};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
 
-/// What the calls of a machine append to. The driver drains it and uses it again.
+/// The list that the machine's methods append effects to. The driver drains and reuses it.
 pub type Effects<C> = Vec<Effect<C>>;
 
-/// A message on its way to a channel.
+/// A message to be sent to a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery<C> {
-    /// Whose turn it was; none for `basic.get`.
+    /// The receiving consumer. `None` for `basic.get`.
     pub consumer: Option<ConsumerId>,
-    /// The channel.
+    /// The receiving channel.
     pub holder: HolderId,
-    /// The message.
+    /// The message's id.
     pub entry: EntryId,
-    /// Where it is.
+    /// The handle to the message's content.
     pub content: C,
-    /// What the length limits count.
+    /// The size that the length limits count.
     pub bytes: u32,
-    /// Counted returns before this delivery: `x-delivery-count`.
+    /// Earlier returns that count towards the delivery limit: `x-delivery-count`.
     pub delivery_count: u32,
-    /// All returns before this delivery: `x-acquired-count`.
+    /// All earlier returns: `x-acquired-count`.
     pub acquired_count: u32,
-    /// Whether it was handed out before.
+    /// Whether the message was delivered before.
     pub redelivered: bool,
-    /// The delivery is the message's end: it has left the queue, and no `Forget` follows.
+    /// Whether this is a no-ack delivery. If so, the message has left the queue and no `Removed`
+    /// effect follows.
     pub no_ack: bool,
 }
 
-/// What `basic.get` found.
+/// The result of a `basic.get` that found a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Got<C> {
     /// The message.
     pub delivery: Delivery<C>,
-    /// Messages that are still ready.
+    /// The number of messages that are still ready.
     pub ready_left: u64,
 }
 
-/// Something for the driver to do, in this order.
+/// An action for the driver. Effects must be executed in the order in which they were appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<C> {
-    /// Send it.
+    /// Send this delivery.
     Deliver(Delivery<C>),
-    /// The message was not taken in: nack its publisher, release its content.
+    /// The message was not enqueued. Nack its publisher and release its content.
     Refused {
-        /// Which.
+        /// The message's id.
         id: EntryId,
-        /// Its content.
+        /// The content to release.
         content: C,
-        /// Why.
+        /// Why it was refused.
         why: RefusedBecause,
     },
-    /// The message has left the queue: log it, release its content.
+    /// The message has left the queue. Log the removal and release its content.
     Forget {
-        /// Which.
+        /// The message's id.
         id: EntryId,
-        /// Its content.
+        /// The content to release.
         content: C,
-        /// Why.
+        /// Why it was removed.
         why: Gone,
     },
-    /// The message died and the queue has a dead-letter exchange: publish it there.
+    /// Publish the message to the queue's dead-letter exchange.
     DeadLetter {
-        /// Which.
+        /// The message's id.
         id: EntryId,
-        /// Its content.
+        /// The content to publish.
         content: C,
-        /// Of what it died.
+        /// Why it is dead-lettered.
         reason: DeathReason,
-        /// Counted returns, to go along.
+        /// The delivery count that the dead letter carries to its targets.
         delivery_count: u32,
-        /// All returns, to go along.
+        /// The acquired count that the dead letter carries. It equals `delivery_count`, because
+        /// only counted returns survive dead-lettering.
         acquired_count: u32,
-        /// At-least-once: the queue keeps the message until `dead_lettered` or
-        /// `dead_letter_failed` is called for it. Otherwise it has left the queue.
+        /// True for at-least-once dead-lettering: the queue keeps the message, and the driver must
+        /// call `dead_letter_confirmed` or `dead_letter_failed` for it. If false, the message has
+        /// left the queue.
         kept: bool,
-        /// What it went through, if anything is known.
+        /// The message's delivery history, if any is known.
         past: Option<Box<Past>>,
     },
-    /// The message died and stays until its dead letter is safe: a durable driver logs it.
-    /// `DeadLetter` follows, at once or when its turn comes.
+    /// The message became a pending dead letter and stays until its targets have confirmed. A
+    /// durable driver logs this. A `DeadLetter` effect follows, at once or when the in-flight limit
+    /// allows.
     KeptDead {
-        /// Which.
+        /// The message's id.
         id: EntryId,
-        /// Of what it died.
+        /// Why it is dead-lettered.
         reason: DeathReason,
-        /// Counted returns.
+        /// Returns that count towards the delivery limit.
         delivery_count: u32,
         /// All returns.
         acquired_count: u32,
     },
-    /// One consumer has given one message back too often within a minute.
+    /// One consumer has returned the same message too often within a minute.
     PoisonLoop {
-        /// The message.
+        /// The message's id.
         id: EntryId,
-        /// The channel.
+        /// The channel that returned it.
         holder: HolderId,
-        /// Its consumer; none for fetched messages.
+        /// The consumer's tag. `None` for `basic.get`.
         consumer: Option<ConsumerTag>,
-        /// So often.
+        /// The number of returns within that minute.
         returns: u32,
     },
-    /// The message came back: a durable driver logs the counts.
+    /// The message was requeued. A durable driver logs its counts.
     Returned {
-        /// Which.
+        /// The message's id.
         id: EntryId,
-        /// Counted returns.
+        /// Returns that count towards the delivery limit.
         delivery_count: u32,
         /// All returns.
         acquired_count: u32,
-        /// Held back until then.
+        /// If set, the message is not deliverable until this time.
         until: Option<Timestamp>,
     },
-    /// The queue has ended a consumer: tell the client.
+    /// The queue has cancelled a consumer. Notify the client.
     ConsumerCancelled {
-        /// Which.
+        /// The cancelled consumer.
         consumer: ConsumerId,
-        /// Of which channel.
+        /// The consumer's channel.
         holder: HolderId,
-        /// Why.
+        /// Why it was cancelled.
         why: CancelCause,
     },
-    /// Deliveries were not settled in time; they have been returned already.
+    /// Deliveries were not settled in time. They have already been requeued.
     TimedOut(Box<TimedOut>),
-    /// Another consumer, or none, is the single active one.
+    /// The single active consumer has changed.
     ActiveConsumer {
-        /// The one.
+        /// The new single active consumer, if there is one.
         consumer: Option<ConsumerId>,
     },
-    /// Nobody used the queue for the time that its settings name: delete it.
+    /// The queue was unused for as long as its `expires` setting allows. Delete it.
     QueueExpired,
 }
 
-/// Why a new message is not taken in.
+/// Why a new message was not enqueued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RefusedBecause {
-    /// The queue is full and refuses.
+    /// The queue is at its length limit, and its overflow setting rejects publishes.
     Overflow,
-    /// The driver gave an id that is not greater than the last.
+    /// The driver passed an id that is not greater than the previous one.
     IdNotIncreasing,
 }
 
-/// Why a message has left its queue.
+/// Why a message was removed from its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Gone {
     /// A consumer acked it.
     Acked,
     /// A consumer rejected it, and there is no dead-letter exchange.
     Discarded,
-    /// Its time was over, and there is no dead-letter exchange.
+    /// It expired, and there is no dead-letter exchange.
     Expired,
-    /// It made room for others, and there is no dead-letter exchange.
+    /// It was dropped to enforce a length limit, and there is no dead-letter exchange.
     MaxLength,
-    /// It was returned too often, and there is no dead-letter exchange.
+    /// It exceeded the delivery limit, and there is no dead-letter exchange.
     DeliveryLimit,
     /// The queue was purged.
     Purged,
     /// All targets of its dead letter have confirmed.
     DeadLettered,
-    /// It waited to be dead-lettered when the queue's settings gave that up.
+    /// It was a pending dead letter when the queue's settings turned at-least-once dead-lettering
+    /// off.
     DeadLetterDropped,
 }
 
-/// Why the queue ended a consumer.
+/// Why the queue cancelled a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CancelCause {
-    /// It kept a delivery for too long.
+    /// A delivery exceeded the consumer timeout.
     Timeout,
 }
 
-/// What a late consumer has to expect.
+/// What happens to a consumer whose delivery timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TimeoutAction {
-    /// The driver closes its channel (406) and detaches the holder. Until then the holder gets
-    /// nothing more.
+    /// The driver closes the channel with code 406 and detaches it. Until then the channel gets no
+    /// more deliveries.
     CloseChannel,
-    /// It has been cancelled; `ConsumerCancelled` follows.
+    /// The consumer has been cancelled. A `ConsumerCancelled` effect precedes the `TimedOut`
+    /// effect.
     CancelConsumer,
-    /// Nothing: only the late deliveries were taken back.
+    /// Nothing happens to the consumer. Only the overdue deliveries were requeued.
     ReturnOnly,
 }
 
 /// Deliveries of one consumer that were not settled in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimedOut {
-    /// The channel.
+    /// The channel that held the deliveries.
     pub holder: HolderId,
-    /// The consumer; none for fetched messages or a cancelled consumer.
+    /// The consumer. `None` for `basic.get` or a cancelled consumer.
     pub consumer: Option<ConsumerId>,
-    /// Its name, also of one that is cancelled; none for fetched messages.
+    /// The consumer's tag, even if it has been cancelled. `None` for `basic.get`.
     pub tag: Option<ConsumerTag>,
-    /// The oldest of the late ones.
+    /// The oldest overdue delivery.
     pub entry: EntryId,
-    /// All that are late, in the order in which they were handed out.
+    /// The overdue deliveries, in delivery order.
     pub entries: Vec<EntryId>,
-    /// How many are late; a longer list comes in several effects of the same action.
+    /// The number of overdue deliveries. More than one call can handle are reported in several
+    /// effects with the same action, except that `CloseChannel` is reported only once.
     pub overdue: u32,
-    /// When the oldest was handed out.
+    /// When the oldest one was delivered.
     pub since: Timestamp,
-    /// The timeout that applied.
+    /// The timeout that applied, in milliseconds.
     pub timeout_ms: u64,
-    /// What follows.
+    /// What happens to the consumer or channel.
     pub action: TimeoutAction,
 }
 
-/// Why a queue does not do what it is asked. The caller knows the queue's name and makes a
-/// `Refusal` of it.
+/// Why a queue rejected an operation. The caller, which knows the queue's name, converts this to a
+/// `Refusal`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum QueueFault {
-    /// A consumer is, or wants to be, the only one.
+    /// The queue has an exclusive consumer, or the new consumer cannot have the exclusive access
+    /// that it asks for.
     #[error("the queue is in exclusive use")]
     ExclusiveUse,
     /// `basic.get` on a quorum queue with a single active consumer.
@@ -220,10 +229,10 @@ pub enum QueueFault {
     /// `CONSUMERS_PER_QUEUE_MAX` is reached.
     #[error("the queue has reached its consumer limit")]
     TooManyConsumers,
-    /// The caller gave an id that a consumer of the queue has.
+    /// The caller passed a consumer id that is already in use on this queue.
     #[error("the queue already has a consumer with this id")]
     ConsumerExists,
-    /// Its deletion is decided.
+    /// The queue is being deleted.
     #[error("the queue is being deleted")]
     BeingDeleted,
 }

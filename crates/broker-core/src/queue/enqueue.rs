@@ -1,4 +1,4 @@
-//! Taking messages in, or refusing them. What a limit says of a message is in `limits`.
+//! Enqueuing or refusing new messages. The length limits themselves are in `limits`.
 
 use std::iter;
 
@@ -14,16 +14,17 @@ use crate::settings::QueueKind;
 use crate::time::Timestamp;
 
 impl<C: Handle> QueueMachine<C> {
-    /// Takes a message in, or refuses it. Nothing is handed out, except when a limit would
-    /// otherwise cost a message that a consumer could take at once.
+    /// Enqueues a message, or refuses it. Delivers nothing, except where a length limit would
+    /// otherwise drop or refuse a message although a consumer can receive one now.
     // rabbitmq: queues, length limits and overflow
     pub fn enqueue(&mut self, now: Timestamp, entry: Entry<C>, out: &mut Effects<C>) {
         let (row, message) = entry.into_row();
         self.enqueue_row(now, row, message, out, &mut anyone);
     }
 
-    /// The same for each message of a row, given as its content and what the length limits count. Consumers are asked for
-    /// as [`QueueMachine::dispatch_asking`] does.
+    /// Like [`Self::enqueue`] for each message of a run. Each is given as its content and the size
+    /// that the length limits count. `may_take` is used as in
+    /// [`QueueMachine::dispatch_with_quota`].
     #[inline(always)]
     pub fn enqueue_row(
         &mut self,
@@ -87,7 +88,7 @@ impl<C: Handle> QueueMachine<C> {
         self.insert(row, messages, level, expires_at);
     }
 
-    /// Messages become ready, whatever the limits say.
+    /// Adds messages as ready, without checking the length limits.
     #[inline(always)]
     pub(super) fn insert(
         &mut self,

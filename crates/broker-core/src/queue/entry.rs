@@ -1,4 +1,4 @@
-//! A message as a queue sees it: a number, a size, counts and times. Never its bytes.
+//! A queue's view of a message: an id, a size, counts and times, but never its bytes.
 
 use std::borrow::Cow;
 use std::iter;
@@ -7,42 +7,46 @@ use super::message::Message;
 use crate::dead_letter::DeathReason;
 use crate::time::Timestamp;
 
-/// A message of a queue. The driver gives them, strictly increasing within the queue.
+/// The id of a message within its queue. The driver assigns ids in strictly increasing order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId(pub u64);
 
-/// A consumer, unique in the node.
+/// The id of a consumer, unique on the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConsumerId(pub u64);
 
-/// Who holds deliveries: a channel, whether its consumers got them or it fetched them.
+/// The id of a channel. A channel holds the unacked deliveries of its consumers and of its
+/// `basic.get` calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HolderId(pub u64);
 
-/// A message on its way into a queue.
+/// A message to be enqueued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry<C> {
-    /// Greater than every id that the queue has seen.
+    /// Must be greater than every id that the queue has seen.
     pub id: EntryId,
-    /// Where the message is; the machine only passes it on.
+    /// The handle to the message's content. The machine only passes it on.
     pub content: C,
-    /// What the length limits count: the body in a classic queue, properties and body in a
-    /// quorum queue.
+    /// The size that the length limits count: the body in a classic queue, the properties and the
+    /// body in a quorum queue.
     pub bytes: u32,
-    /// The property as published.
+    /// The `priority` property as published.
     pub priority: Option<u8>,
-    /// Whether the publisher wants it kept over restarts. Not used by any rule here.
+    /// Whether the publisher wants the message to survive restarts. It is counted, but no queue
+    /// rule depends on it.
     pub persistent: bool,
-    /// When the message's own `expiration` ends. The queue's time to live may shorten it.
+    /// When the message expires by its own `expiration` property. The queue's TTL may make that
+    /// earlier.
     pub expires_at: Option<Timestamp>,
-    /// Counted returns so far; dead-lettering into a quorum queue carries them over.
+    /// Returns so far that count towards the delivery limit. Dead-lettering into a quorum queue
+    /// carries them over.
     pub delivery_count: u32,
-    /// How often it was handed out and came back; above 0 it is redelivered.
+    /// How often the message was delivered and returned. Above 0, it is flagged as redelivered.
     pub acquired_count: u32,
 }
 
 impl<C> Entry<C> {
-    /// A fresh persistent message without priority and expiry.
+    /// Creates a persistent message with no priority, no expiry and no earlier deliveries.
     pub fn new(id: EntryId, content: C, bytes: u32) -> Self {
         Self {
             id,
@@ -56,7 +60,7 @@ impl<C> Entry<C> {
         }
     }
 
-    /// As a row of one.
+    /// Converts the entry to a run of one message.
     pub(super) fn into_row(self) -> (Row, iter::Once<(C, u32)>) {
         let row = Row {
             first_id: self.id,
@@ -70,10 +74,11 @@ impl<C> Entry<C> {
     }
 }
 
-/// What messages share that come into a queue one after the other, and differ in content and size only.
+/// The attributes shared by messages that are enqueued consecutively and differ only in content and
+/// size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Of the first; each of the others has the next.
+    /// The id of the first message. The others have consecutive ids.
     pub first_id: EntryId,
     /// See [`Entry::priority`].
     pub priority: Option<u8>,
@@ -88,7 +93,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// One of the row, at the level and with the end that its queue gives it.
+    /// Builds one message of the run, with the level and expiry time that its queue assigned.
     #[inline(always)]
     pub(super) fn message<C>(
         &self,
@@ -104,51 +109,51 @@ impl Row {
     }
 }
 
-/// Where in its queue a live message is.
+/// The state of a live message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryState {
-    /// Waits for a consumer.
+    /// Waiting for a consumer.
     Ready,
-    /// Handed out at this time, neither acked nor returned.
+    /// Delivered, and neither acked nor returned.
     Unacked {
-        /// By which channel.
+        /// The channel that holds the delivery.
         holder: HolderId,
-        /// By which of its consumers; none for a fetched one or when the consumer is cancelled.
+        /// The consumer. `None` for `basic.get` or if the consumer has been cancelled.
         consumer: Option<ConsumerId>,
-        /// Since when.
+        /// When it was delivered.
         since: Timestamp,
     },
-    /// Returned, and held back until then.
+    /// Returned, and waiting for its retry delay to end.
     Delayed {
-        /// When it is ready again.
+        /// When it becomes ready again.
         until: Timestamp,
     },
-    /// Dead, and kept until the targets of its dead letter have confirmed.
+    /// Dead-lettered, and kept until the dead-letter targets have confirmed.
     DeadLettering {
-        /// Of what it died.
+        /// Why it was dead-lettered.
         reason: DeathReason,
     },
 }
 
-/// A live message, to look at.
+/// A read-only view of a live message.
 #[derive(Clone, Debug)]
 pub struct EntryView<'a, C: Clone> {
-    /// Its number.
+    /// The message's id.
     pub id: EntryId,
-    /// Where the message is.
+    /// The handle to the message's content.
     pub content: Cow<'a, C>,
-    /// What the length limits count.
+    /// The size that the length limits count.
     pub bytes: u32,
-    /// The level it is delivered at.
+    /// The priority level at which it is delivered.
     pub priority: u8,
-    /// Whether the publisher wants it kept.
+    /// Whether the publisher marked it persistent.
     pub persistent: bool,
     /// When it expires.
     pub expires_at: Option<Timestamp>,
-    /// Counted returns.
+    /// Returns that count towards the delivery limit.
     pub delivery_count: u32,
     /// All returns.
     pub acquired_count: u32,
-    /// Where in the queue it is.
+    /// The message's state.
     pub state: EntryState,
 }

@@ -1,7 +1,9 @@
-//! Which ready message ends first, for queues whose messages expire wherever they are.
+//! Finds the ready message that expires first, for queues in which messages expire at any position
+//! and not only at the head.
 //!
-//! A heap of moments and places. Messages that have left, or are held, stay in it until their
-//! moment comes or they outnumber the others: whoever asks says which places still count.
+//! This is a min-heap of expiry times and table positions, with lazy deletion. The entry of a
+//! removed or unacked message stays until its time comes or stale entries outnumber the valid ones.
+//! The caller passes a predicate that says which entries are still valid.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -9,7 +11,7 @@ use std::collections::BinaryHeap;
 use super::table::Place;
 use crate::time::Timestamp;
 
-/// Entries below which nothing is cleaned up.
+/// A heap with at most this many entries is never cleaned up.
 const KEPT: usize = 64;
 
 #[derive(Debug, Default)]
@@ -22,12 +24,12 @@ impl Expiring {
         self.heap.push(Reverse((at, place)));
     }
 
-    /// The first moment, perhaps of a message that has left since.
+    /// Returns the earliest expiry time, which may belong to a stale entry.
     pub(super) fn next(&self) -> Option<Timestamp> {
         self.heap.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// Takes the first place out whose moment has come and that still counts.
+    /// Removes and returns the first entry that is due and still valid.
     pub(super) fn take_due(
         &mut self,
         now: Timestamp,
@@ -45,12 +47,13 @@ impl Expiring {
         None
     }
 
-    /// Whether so few of the entries can be of `ready` messages that a clean-up pays.
+    /// Returns whether the heap is so much larger than the `ready` message count that a clean-up is
+    /// worthwhile.
     pub(super) fn is_stale(&self, ready: u64) -> bool {
         self.heap.len() > KEPT && self.heap.len() as u64 > ready.saturating_mul(4)
     }
 
-    /// Drops what does not count any more. Amortised by the departures before it.
+    /// Drops stale entries. The cost is amortised over the removals that made them stale.
     pub(super) fn clean_up(&mut self, counts: impl Fn(Place, Timestamp) -> bool) {
         self.heap.retain(|Reverse((at, place))| counts(*place, *at));
         self.heap.shrink_to(self.heap.len() * 2);

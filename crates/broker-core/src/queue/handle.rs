@@ -1,23 +1,25 @@
-//! What the driver gives with each message: where it is.
+//! The content handle, which the driver passes with each message to say where its bytes are.
 //!
-//! A deep queue is mostly messages that wait and that nothing has happened to. Their handles can be
-//! put down in few bytes, and with them whole chunks of the table. Knows nothing of what a handle says.
+//! A deep queue consists mostly of ready messages that were never delivered. Their handles can be
+//! packed into a few bytes, which lets the table pack whole chunks. The machine never interprets a
+//! handle.
 
 use std::fmt::Debug;
 
-/// Where a message is, as the driver knows it; the machine only passes it on.
+/// The driver's reference to a message's content. The machine only passes it on.
 pub trait Handle: Clone {
-    /// The same in few bytes, for a message that waits for long.
+    /// A compact form of the handle, for messages that wait for a long time.
     type AtRest: Copy + Debug;
 
-    /// Puts it down, if it is one that can be: then it must not own anything.
+    /// Returns the compact form, or `None` if the handle has none. A handle that can be packed must
+    /// not own any resource.
     fn at_rest(&self) -> Option<Self::AtRest>;
 
-    /// Takes it up again.
+    /// Rebuilds a handle from its compact form.
     fn taken_up(rest: Self::AtRest) -> Self;
 }
 
-/// A number says it all itself.
+/// A number is its own compact form.
 impl Handle for u64 {
     type AtRest = u64;
 
@@ -30,7 +32,7 @@ impl Handle for u64 {
     }
 }
 
-/// Texts are never put down: tests that speak in them see messages that always own something.
+/// Strings are never packed, so tests that use them cover handles that own a resource.
 #[cfg(test)]
 impl Handle for String {
     type AtRest = std::convert::Infallible;

@@ -1,8 +1,9 @@
-//! Length limits: what is refused and what is dropped. They are exact in every queue type.
+//! Length limits: which messages are refused and which are dropped. The limits are exact for every
+//! queue type.
 //!
-//! A message that a consumer can take at once is no overflow: RabbitMQ counts after it has
-//! handed out. Callers enqueue whole batches before they dispatch, so heads are handed out here
-//! before one is dropped or refused.
+//! A message that a consumer can receive at once does not cause an overflow, because RabbitMQ
+//! counts after delivering. Callers enqueue whole batches before they dispatch, so this module
+//! delivers from the head before it drops or refuses a message.
 
 use super::WORK_PER_CALL_MAX;
 use super::dispatch::{Step, anyone};
@@ -15,15 +16,15 @@ use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
 
-/// Whether a new message comes in.
+/// Whether the length limits accept a new message.
 pub(super) enum Admission {
     Taken,
     Refused { dead_letter: bool },
 }
 
 impl<C: Handle> QueueMachine<C> {
-    /// Whether the queue would refuse a message of this size, as far as that can be told without
-    /// handing out what is ready.
+    /// Returns whether the queue would refuse a message of this size, ignoring the capacity that
+    /// delivering ready messages would free.
     pub fn would_refuse(&self, bytes: u32) -> bool {
         match self.rules.at_limit {
             AtLimit::DropHead | AtLimit::Nothing => false,
@@ -57,7 +58,8 @@ impl<C: Handle> QueueMachine<C> {
         Admission::Taken
     }
 
-    /// Drops heads until the queue is within its limits, if that is its way.
+    /// Drops messages from the head until the queue is within its limits, if its overflow setting
+    /// is drop-head.
     pub(super) fn enforce_limits(
         &mut self,
         now: Timestamp,
@@ -83,7 +85,8 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// The same when messages have come back. A classic queue drops before it hands out again.
+    /// Enforces the limits after a requeue. A classic queue drops messages before it delivers
+    /// again.
     // rabbitmq: classic queues, requeue
     pub(super) fn enforce_limits_on_returns(&mut self, now: Timestamp, out: &mut Effects<C>) {
         if self.rules.kind == QueueKind::Classic && self.rules.at_limit == AtLimit::DropHead {
@@ -102,7 +105,7 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// Whether so much more would be too much.
+    /// Returns whether the queue would exceed a limit with this many more messages and bytes.
     // rabbitmq: queues, what counts towards the limits
     fn is_over(&self, more: u64, more_bytes: u64) -> bool {
         let (messages, bytes) = self.counted();
@@ -110,8 +113,8 @@ impl<C: Handle> QueueMachine<C> {
             || bytes.saturating_add(more_bytes) > self.rules.max_bytes
     }
 
-    /// What counts towards the limits. Dead letters of a queue that drops heads do not: they
-    /// were dropped for the sake of the limit.
+    /// Returns the messages and bytes that count towards the limits. The pending dead letters of a
+    /// drop-head queue do not count, because they were dropped to satisfy the limit.
     fn counted(&self) -> (u64, u64) {
         let ready = self.amounts.ready;
         match self.rules.kind {

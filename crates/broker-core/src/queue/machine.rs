@@ -1,7 +1,9 @@
-//! The machine itself: its parts, and the moves of one message between them.
+//! The `QueueMachine` struct, and the state transitions of a single message.
 //!
-//! Every change of a message's state goes through `place_*` and `take_out` here, so that lines,
-//! holds and amounts never disagree. The rules that decide on a move are in the sibling files.
+//! A message changes state by `unlink`, which removes it from the structure of its old state,
+//! followed by one of the `mark_*` methods. This keeps the ready queue, the unacked lists and the
+//! totals consistent. Only the batched paths for deliveries and acks make the same updates
+//! themselves. The rules that decide on a transition are in the sibling modules.
 
 use super::consumer_slots::Leases;
 use super::counts::Amounts;
@@ -24,9 +26,11 @@ use crate::dead_letter::{DeathReason, Past};
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Timestamp};
 
-/// A queue: messages, consumers and rules. See the module.
+/// The state of one queue: its messages, consumers and rules. See the [module
+/// documentation](crate::queue).
 ///
-/// Calls cost O(1) a message, amortised, unless they say otherwise; memory follows what is live.
+/// Methods take amortised O(1) time per message unless they say otherwise. Memory use is
+/// proportional to the number of live messages.
 #[derive(Debug)]
 pub struct QueueMachine<C: Handle> {
     pub(super) rules: Rules,
@@ -37,36 +41,38 @@ pub struct QueueMachine<C: Handle> {
     pub(super) rotation: Rotation,
     pub(super) delayed: Option<Box<Delayed>>,
     pub(super) dead: Option<Box<DeadLetters>>,
-    /// What messages went through, while there is any that somebody held.
+    /// Delivery histories. Allocated only while some live message has one.
     pub(super) pasts: Option<Box<Pasts>>,
-    /// What ends first, in a queue whose messages expire anywhere.
+    /// Present only if messages expire at any position in the queue.
     pub(super) expiring: Option<Box<Expiring>>,
     pub(super) amounts: Amounts,
-    /// The single active consumer.
+    /// The slot of the single active consumer.
     pub(super) active: Option<u32>,
-    /// Who may become that.
+    /// The consumers that may become the single active consumer.
     pub(super) candidates: Option<Box<Candidates>>,
-    /// The earliest moment at which a delivery may be late; a delivery settled since may leave it too early.
+    /// The earliest time at which a delivery may time out. Settling does not update it, so it may
+    /// be too early.
     pub(super) late_from: Option<Timestamp>,
     pub(super) last_used: Timestamp,
     pub(super) late_settles: u64,
     /// See `set_byte_credit`.
     pub(super) byte_credit: u64,
-    /// More is to be dropped than one call may.
+    /// Set when more messages are over the length limit than one call may drop.
     pub(super) trimming: bool,
-    /// See `suspend`.
+    /// See `set_suspended`.
     pub(super) is_suspended: bool,
     pub(super) expiry_told: bool,
     pub(super) had_consumers: bool,
-    /// The first message that came from another queue and has not met a dispatch here, or [`NO_LETTER`].
+    /// The first dead letter from another queue that has arrived since the last complete dispatch,
+    /// or [`NO_DEAD_LETTER`].
     pub(super) letters_from: EntryId,
 }
 
-/// No message has this id.
+/// An id that no message has.
 pub(super) const NO_LETTER: EntryId = EntryId(u64::MAX);
 
 impl<C: Handle> QueueMachine<C> {
-    /// An empty queue.
+    /// Creates an empty queue.
     pub fn new(kind: QueueKind, settings: &QueueSettings, now: Timestamp) -> Self {
         Self {
             rules: Rules::new(kind, settings),
@@ -94,55 +100,58 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// Its type.
+    /// Returns the queue's type.
     pub fn kind(&self) -> QueueKind {
         self.rules.kind
     }
 
-    /// When a message that arrives at `now` with this `expiration` ends. Fixed at that moment:
-    /// later changes of the queue's time to live do not touch it.
+    /// Returns when a message that arrives at `now` with this `expiration` expires. The time is
+    /// fixed on arrival: later changes to the queue's TTL do not affect it.
     // rabbitmq: queues, ttl and expiry
     pub fn expiry(&self, now: Timestamp, expiration: Option<Millis>) -> Option<Timestamp> {
         self.rules.expiry(now, expiration.map(|span| now + span))
     }
 
-    /// Whether messages of these priorities wait in one line.
+    /// Returns whether these two priorities map to the same level.
     pub fn rank_alike(&self, one: Option<u8>, other: Option<u8>) -> bool {
         self.rules.level(one) == self.rules.level(other)
     }
 
-    /// Notes that the queue is in use, so that it does not expire: it was declared again, or asked for a message.
+    /// Records that the queue was used, by a redeclaration or a `basic.get`, which postpones its
+    /// expiry.
     pub fn touch(&mut self, now: Timestamp) {
         self.last_used = self.last_used.max(now);
     }
 
-    /// The settings have changed. Limits, timeouts and the dead-letter strategy apply at once;
-    /// the expiry of messages that are in the queue stays.
+    /// Applies changed settings. Limits, timeouts and the dead-letter strategy take effect at once.
+    /// Messages that are already in the queue keep their expiry times.
     pub fn reconfigure(&mut self, now: Timestamp, settings: &QueueSettings, out: &mut Effects<C>) {
         self.set_rules(now, settings);
         self.enforce_rules(now, out);
     }
 
-    /// The first half of `reconfigure`, for whoever takes in what was decided elsewhere or earlier: no message leaves.
+    /// The first half of `reconfigure`: stores the settings without removing any message. Use it
+    /// when applying decisions that were made on another node or before a restart.
     pub fn set_rules(&mut self, now: Timestamp, settings: &QueueSettings) {
         let single_active = self.rules.single_active;
         self.rules = Rules::new(self.rules.kind, settings);
-        // rabbitmq: whatever a policy changes, an idle queue has the whole time from then on
+        // rabbitmq: any policy change restarts the idle time of a queue
         self.last_used = self.last_used.max(now);
-        // An argument only, and consumers were admitted under it.
+        // This is a queue argument, not a policy key, and the existing consumers were added under
+        // it.
         self.rules.single_active = single_active;
         self.reset_timeouts();
         self.reset_expiring();
     }
 
-    /// While it is not known which of the ready messages somebody holds, no limit and no time takes any away. Afterwards
-    /// `enforce_rules` is due.
+    /// Suspends or resumes removals by length limit and by time. Suspend while it is unknown which
+    /// of the ready messages are really unacked. Call `enforce_rules` after resuming.
     #[inline]
     pub fn suspend(&mut self, is_suspended: bool) {
         self.is_suspended = is_suspended;
     }
 
-    /// The second half: what the rules have no room for leaves.
+    /// The second half of `reconfigure`: removes the messages that the current rules do not allow.
     pub fn enforce_rules(&mut self, now: Timestamp, out: &mut Effects<C>) {
         if self.rules.on_death != OnDeath::KeepUntilConfirmed {
             self.drop_dead_letters(out);
@@ -150,8 +159,8 @@ impl<C: Handle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut anyone);
     }
 
-    /// Removes at most `max` messages that are ready, held back or being dead-lettered, in this
-    /// order, and answers how many. Fewer than `max`: none is left.
+    /// Removes at most `max` messages: ready ones first, then delayed ones, then pending dead
+    /// letters. Returns the number removed. If that is less than `max`, none are left.
     // rabbitmq: queue.purge
     pub fn purge(&mut self, max: u32, out: &mut Effects<C>) -> u32 {
         let mut purged = 0;
@@ -176,10 +185,10 @@ impl<C: Handle> QueueMachine<C> {
         delayed.or_else(|| self.dead.as_ref().and_then(|dead| dead.first()))
     }
 
-    // --- The moves of one message. ---
+    // --- State transitions of one message. ---
 
-    /// Takes a message out of whatever line its state names, and out of the amounts. It stays in
-    /// the table.
+    /// Removes a message from the structure and the totals of its current state. It stays in the
+    /// table.
     pub(super) fn take_out(&mut self, place: Place) {
         let Some(message) = self.table.get_mut(place) else {
             return;
@@ -210,7 +219,8 @@ impl<C: Handle> QueueMachine<C> {
         match self.ready.head() {
             Some(head) if head.place == place => self.ready.take(head, 1, &self.table),
             _ => {
-                // The line tells stale places by the table, so the message must not look ready.
+                // The FIFO detects stale positions by their state in the table, so the message must
+                // not look ready.
                 if let Some(message) = self.table.get_mut(place) {
                     message.state = State::Delayed;
                 }
@@ -219,14 +229,15 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// Ends a hold and answers whose it was: the lease may be idle afterwards.
+    /// Removes an unacked delivery from its consumer slot and returns the slot, which may now be
+    /// idle.
     pub(super) fn release(&mut self, hold: u32) -> u32 {
         let at = self.holds.get(hold).lease;
         self.holds.remove(&mut self.leases.get_mut(at).holds, hold);
         at
     }
 
-    /// A message that was taken out becomes ready again.
+    /// Makes an unlinked message ready again.
     pub(super) fn place_ready(&mut self, place: Place) {
         let state = match self.rules.kind {
             QueueKind::Classic => State::Requeued,
@@ -245,7 +256,7 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// A message that was taken out is held back.
+    /// Delays an unlinked message until `due`.
     pub(super) fn place_delayed(&mut self, place: Place, due: Timestamp) {
         let Some(message) = self.table.get_mut(place) else {
             return;
@@ -255,7 +266,7 @@ impl<C: Handle> QueueMachine<C> {
         self.delayed.get_or_insert_default().insert(place, due);
     }
 
-    /// A message that was taken out waits for its dead letter.
+    /// Makes an unlinked message a pending dead letter.
     pub(super) fn place_dead(&mut self, place: Place, reason: DeathReason) {
         let Some(message) = self.table.get_mut(place) else {
             return;
@@ -265,7 +276,7 @@ impl<C: Handle> QueueMachine<C> {
         self.dead.get_or_insert_default().push(place);
     }
 
-    /// The message leaves the queue.
+    /// Removes a message from the queue and emits `Effect::Removed`.
     pub(super) fn forget_place(&mut self, place: Place, why: Gone, out: &mut Effects<C>) {
         self.take_out(place);
         forget_past(&mut self.pasts, place);
@@ -278,7 +289,8 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// The message dies: it is dropped, published once, or kept for its dead letter.
+    /// Drops the message, dead-letters it at most once, or keeps it as a pending dead letter, as
+    /// the rules say.
     pub(super) fn die(&mut self, place: Place, reason: DeathReason, out: &mut Effects<C>) {
         match self.rules.on_death {
             OnDeath::Drop => self.forget_place(place, gone_by(reason), out),
@@ -305,8 +317,9 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// What makes room is kept for its dead letter only up to the limit once more; beyond it the
-    /// dead letter is published once, so that memory stays bounded while a target is away.
+    /// Returns whether pending dead letters have themselves reached the length limit. Further
+    /// messages dropped by the limit are then dead-lettered at most once, so that memory stays
+    /// bounded while a target is unavailable.
     fn too_many_dead(&self, reason: DeathReason) -> bool {
         reason == DeathReason::MaxLength
             && (self.amounts.dead.messages >= self.rules.max_length
@@ -323,7 +336,7 @@ fn gone_by(reason: DeathReason) -> Gone {
     }
 }
 
-/// A dead letter of a message that has left its queue.
+/// Builds the dead-letter effect for a message that is no longer in the queue.
 pub(super) fn dead_letter<C>(
     rules: &Rules,
     id: EntryId,
@@ -336,14 +349,14 @@ pub(super) fn dead_letter<C>(
         content: message.content,
         reason,
         delivery_count: message.delivery_count,
-        // rabbitmq: of the counts, those that go towards the limit survive dead-lettering
+        // rabbitmq: only the returns that count towards the delivery limit survive dead-lettering
         acquired_count: message.delivery_count,
         kept: false,
         past: past.filter(|_| rules.letters_tell()).map(Box::new),
     }
 }
 
-/// The message leaves the queue: what it went through goes along.
+/// Removes and returns the delivery history of a message that is leaving the queue.
 #[inline]
 pub(super) fn forget_past(pasts: &mut Option<Box<Pasts>>, place: Place) -> Option<Past> {
     let known = pasts.as_mut()?;

@@ -1,4 +1,4 @@
-//! Memory follows what is live, whatever has passed through.
+//! Checks that memory use is proportional to the live messages, however many have passed through.
 
 use super::*;
 use crate::names::ConsumerTag;
@@ -94,7 +94,7 @@ fn what_passes_a_stuck_delivery_leaves_nothing_behind() {
     for round in 0..MANY / 100 {
         fill(&mut queue, 1 + round * 100..1 + (round + 1) * 100);
         let ids = deliver_all(&mut queue);
-        // Some come back first, so that all lines are passed through.
+        // Requeue some first, so that requeued messages are covered too.
         settle(
             &mut queue,
             &ids[..10],
@@ -135,7 +135,7 @@ fn acks_in_any_order_give_the_memory_back() {
         .expect("the first consumer");
     fill(&mut queue, 0..60_000);
     let ids = deliver_all(&mut queue);
-    // 7 and 60,000 have no common divisor: every id once, in leaps.
+    // 7 and 60,000 are coprime, so this acks every id once, out of order.
     for step in 0..ids.len() {
         settle(&mut queue, &[ids[step * 7 % ids.len()]], Settlement::Ack);
     }
@@ -143,7 +143,7 @@ fn acks_in_any_order_give_the_memory_back() {
     assert!(queue.memory_bytes() < 4096, "{}", queue.memory_bytes());
 }
 
-/// A handle that can be put down only when it points to the disk.
+/// A handle that can be packed only when it points to disk.
 #[derive(Clone, Debug, PartialEq)]
 enum Somewhere {
     InMemory(Box<u64>),
@@ -179,9 +179,9 @@ fn messages_that_move_to_the_disk_are_put_down_and_come_back_as_they_were() {
         let before = queue.moved(EntryId(id), Somewhere::OnDisk(id * 3));
         assert_eq!(before, Some(Somewhere::InMemory(Box::new(id))));
     }
-    // Half of them with an expiry beside them.
+    // Half of them also store an expiry time.
     assert!(queue.memory_bytes() as u64 / MANY <= 16 + 8 + 1);
-    // They move once more while they are put down.
+    // Replace handles again, now that the chunks are packed.
     for id in (1..=MANY).step_by(3) {
         let before = queue.moved(EntryId(id), Somewhere::OnDisk(id * 4));
         assert_eq!(before, Some(Somewhere::OnDisk(id * 3)));

@@ -1,22 +1,23 @@
-//! A live message in its queue: what the rules need of it, and what it is doing.
+//! The record that the table stores for a live message: its state and the fields that the rules
+//! need.
 
 use crate::dead_letter::DeathReason;
 use crate::time::Timestamp;
 
-/// What a live message is doing.
+/// The state of a live message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Not handed out yet, or restored: in its level's line.
+    /// Ready, and either never delivered or restored. It is in the FIFO of its level.
     Ready,
-    /// Back at its old place (classic queues).
+    /// Ready again at its original position (classic queues).
     Requeued,
-    /// Back in front of all levels (quorum queues).
+    /// Ready again, ahead of all levels (quorum queues).
     Returned,
-    /// Held back.
+    /// Waiting for its retry delay to end.
     Delayed,
-    /// With the holder of this hold.
+    /// Delivered and not settled. The number is its index in the unacked slab.
     Held(u32),
-    /// Waits for the confirms of its dead letter.
+    /// A pending dead letter, waiting for its targets to confirm.
     Dead(DeathReason),
 }
 

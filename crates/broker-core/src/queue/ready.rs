@@ -1,8 +1,11 @@
-//! The order in which messages are handed out.
+//! The ready queue: the order in which messages are delivered.
 //!
-//! Quorum queues: returned messages in order of return, then levels from the highest, each first
-//! in, first out. Classic queues: levels, a requeued message at its old place. Knows places,
-//! not messages: the table says whether a place still belongs in the line of its level.
+//! A quorum queue first delivers returned messages, in the order of their return, and then each
+//! priority level from the highest, first in, first out. A classic queue has only the levels, and a
+//! requeued message goes back to its original position.
+//!
+//! This module stores table positions, not messages. A position is *stale* if its message has left
+//! the FIFO out of order. For the FIFO of a level, the message's state in the table shows that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,12 +13,12 @@ use super::handle::Handle;
 use super::message::State;
 use super::table::{Place, Table};
 
-/// Capacity, in runs, that an emptied line keeps.
+/// Capacity, in runs, that an emptied FIFO keeps.
 const KEPT_RUNS: usize = 8;
-/// Stale places that are not worth a pass over the line.
+/// Up to this many stale positions do not justify a pass over the FIFO.
 const KEPT_STALE: u64 = 16;
 
-/// Places that were given one after the other.
+/// A run of consecutive table positions.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     first: Place,
@@ -28,10 +31,11 @@ impl Run {
     }
 }
 
-/// Places in order, as runs: a deep queue that nobody consumes is one. Messages that leave out of turn
-/// stay as stale places until they reach the front or outnumber the others.
+/// A FIFO of positions, stored as runs. A deep queue without consumers needs only one run.
 ///
-/// Which those are, its owner knows: `is_stale` is asked from the front, and a place of which it says so is taken out.
+/// A message that leaves out of order remains as a stale position until it reaches the front, or
+/// until stale positions outnumber the others. The owner identifies them: `is_stale` is called on
+/// positions from the front, and each position for which it returns true is removed.
 #[derive(Debug, Default)]
 struct Line {
     runs: VecDeque<Run>,
@@ -79,7 +83,7 @@ impl Line {
         }
     }
 
-    /// Notes that a message of this line has left out of turn.
+    /// Records that a message has left this FIFO out of order.
     fn leave(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
         self.stale += 1;
         self.trim(&mut is_stale);
@@ -97,7 +101,7 @@ impl Line {
         }
     }
 
-    /// Makes the front a live place.
+    /// Removes stale positions from the front.
     fn trim(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
         while self.stale > 0 && self.front().is_some_and(&mut is_stale) {
             self.pop_front(1);
@@ -105,7 +109,7 @@ impl Line {
         }
     }
 
-    /// How many places from the front on are neighbours, and known to be live.
+    /// Returns how many positions at the front are consecutive and known not to be stale.
     fn in_a_row(&self) -> u64 {
         match self.runs.front() {
             Some(run) if self.stale == 0 => run.len,
@@ -113,7 +117,7 @@ impl Line {
         }
     }
 
-    /// Takes out so many of those that are `in_a_row`.
+    /// Removes positions from the front, at most `contiguous_len` of them.
     #[inline]
     fn pop(&mut self, places: u64, is_stale: impl FnMut(Place) -> bool) {
         self.pop_front(places);
@@ -134,7 +138,7 @@ impl Line {
     }
 }
 
-/// For the line of a level, into which no message comes twice.
+/// The staleness test for the FIFO of a level. It relies on no message entering that FIFO twice.
 fn waits_no_more<C: Handle>(table: &Table<C>) -> impl Fn(Place) -> bool {
     |place| {
         let message = table.get(place);
@@ -142,15 +146,17 @@ fn waits_no_more<C: Handle>(table: &Table<C>) -> impl Fn(Place) -> bool {
     }
 }
 
-/// Returned messages. One may leave out of turn and be returned again while its old place is still in the line; the
-/// table cannot tell those two apart.
+/// The returned messages of a quorum queue. A message may leave out of order and be returned again
+/// while its old position is still in the FIFO. The table cannot tell the two occurrences apart, so
+/// stale ones are counted here.
 #[derive(Debug, Default)]
 struct Returns {
     line: Line,
     stale: StalePlaces,
 }
 
-/// How often each place is stale: so many of its first times in the line are. Bounded by the line.
+/// For each position, how many of its earliest occurrences in the FIFO are stale. Bounded by the
+/// length of the FIFO.
 #[derive(Debug, Default)]
 struct StalePlaces(BTreeMap<Place, u32>);
 
@@ -185,11 +191,12 @@ impl Returns {
 struct Level {
     priority: u8,
     line: Line,
-    /// Classic queues: what came back. Mostly older than the line, for that has gone on.
+    /// The requeued messages of a classic queue. They are usually older than the front of the FIFO,
+    /// which has moved past them.
     requeued: BTreeSet<Place>,
 }
 
-/// From where the next message comes.
+/// The structure that holds a head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Returned,
@@ -206,9 +213,9 @@ pub(super) struct Head {
 
 #[derive(Debug)]
 pub(super) struct Ready {
-    /// Made when the first message comes back.
+    /// Allocated when the first message is returned.
     returned: Option<Box<Returns>>,
-    /// From the highest; at most 256, made when first used.
+    /// Highest priority first. There are at most 256, each created on first use.
     levels: Vec<Level>,
 }
 
@@ -249,18 +256,18 @@ impl Ready {
         &mut self.levels[at]
     }
 
-    /// Messages for the first time, with places one after the other that are the latest of all.
+    /// Appends new messages. Their positions are consecutive and greater than all earlier ones.
     #[inline]
     pub(super) fn push_run(&mut self, priority: u8, first: Place, len: u64) {
         self.level(priority).line.push_run(Run { first, len });
     }
 
-    /// A message that goes back to its old place.
+    /// Puts a message back at its original position.
     pub(super) fn requeue(&mut self, priority: u8, place: Place) {
         self.level(priority).requeued.insert(place);
     }
 
-    /// A message that goes in front of all levels, behind those that were returned before.
+    /// Puts a message ahead of all levels, behind the messages that were returned before it.
     pub(super) fn give_back(&mut self, place: Place) {
         self.returned.get_or_insert_default().line.push(place);
     }
@@ -273,7 +280,7 @@ impl Ready {
         })
     }
 
-    /// The next message.
+    /// Returns the next message to deliver.
     #[inline]
     pub(super) fn head(&self) -> Option<Head> {
         if let Some(head) = self.returned_head() {
@@ -285,7 +292,8 @@ impl Ready {
             .find_map(|(at, level)| level.head(at))
     }
 
-    /// The heads of returns and of each level: the only ones that expire.
+    /// Returns the heads of the returned messages and of each level. Without `expire_anywhere`,
+    /// only these can expire.
     pub(super) fn heads(&self) -> impl Iterator<Item = Head> {
         let levels = self.levels.iter().enumerate();
         self.returned_head()
@@ -293,7 +301,8 @@ impl Ready {
             .chain(levels.filter_map(|(at, level)| level.head(at)))
     }
 
-    /// How many messages are next from this head on that have places one after the other; the head at least.
+    /// Returns how many of the next messages, starting at this head, have consecutive positions.
+    /// The result is at least 1.
     #[inline]
     pub(super) fn in_a_row(&self, head: Head) -> u64 {
         match head.source {
@@ -304,7 +313,8 @@ impl Ready {
         }
     }
 
-    /// Takes out so many of those that are `in_a_row` from a head on, one at least, whatever they are by then.
+    /// Removes between 1 and `contiguous_len` messages starting at `head`, whatever their state in
+    /// the table is by now.
     #[inline]
     pub(super) fn take<C: Handle>(&mut self, head: Head, messages: u64, table: &Table<C>) {
         match head.source {
@@ -320,8 +330,8 @@ impl Ready {
         }
     }
 
-    /// A ready message leaves out of turn. `state` is what it was; the table knows it no more
-    /// as that.
+    /// Removes a ready message that is not the next one. `state` is its former state, which the
+    /// table must no longer show.
     pub(super) fn leave<C: Handle>(
         &mut self,
         state: State,
@@ -349,7 +359,8 @@ impl Ready {
             .map_or(0, |returned| returned.line.len())
     }
 
-    /// Ready messages of each level that has any, from the highest; returned ones are apart.
+    /// Returns the number of ready messages for each level that has any, highest first. A quorum
+    /// queue's returned messages are not included.
     pub(super) fn by_priority(&self) -> impl Iterator<Item = (u8, u64)> {
         let counted = self.levels.iter().map(|level| {
             (
@@ -380,7 +391,8 @@ impl Level {
             });
         };
         match in_line {
-            // Only what was held again out of turn is younger than the line.
+            // A requeued message is newer than the front of the FIFO only if `restore_unacked` took
+            // it out of order.
             Some(place) if place < requeued => Some(Head {
                 place,
                 source: Source::Line(at),

@@ -1,7 +1,9 @@
-//! State without rules: what recovery, followers and storage do to a queue. And looking at it.
+//! State changes that apply no rules, for recovery, followers and storage, and read access to live
+//! messages.
 //!
-//! A follower restores, forgets and returns as the log says; when it becomes the leader it has
-//! the messages in the right order and nobody holds any.
+//! Only the leader runs the queue rules. A follower restores, removes and returns messages as the
+//! log says. When it becomes the leader, it therefore has the messages in the right order, and none
+//! of them is unacked. `restore_unacked` then reassigns the deliveries that channels still hold.
 
 use std::borrow::Cow;
 
@@ -14,8 +16,8 @@ use crate::dead_letter::DeathReason;
 use crate::time::Timestamp;
 
 impl<C: Handle> QueueMachine<C> {
-    /// Puts a message in as it is: no limit, no time to live, no refusal. Answers whether its id
-    /// was new; ids must increase.
+    /// Adds a message unchanged, without applying length limits or the queue's TTL. Ids must
+    /// increase: returns false, and adds nothing, if this one does not.
     pub fn restore(&mut self, entry: Entry<C>) -> bool {
         if !self.table.takes(entry.id) {
             return false;
@@ -27,8 +29,9 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
-    /// As `restore`, for messages in a row that wait and that nothing has happened to: none expires, all
-    /// have this priority, and all are persistent or none. Their ids must increase, the first one too.
+    /// Like `restore`, for consecutive ready messages that were never delivered and whose handles
+    /// are packed. None of them expires, and all have the given priority and persistence. The ids
+    /// must increase, and the first must be greater than `last_id`.
     pub fn restore_waiting(
         &mut self,
         priority: Option<u8>,
@@ -51,12 +54,12 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// The greatest id that the queue has seen.
+    /// Returns the greatest id that the queue has seen.
     pub fn last_id(&self) -> Option<EntryId> {
         self.table.last_id()
     }
 
-    /// Takes messages out, wherever they are. Ids that are not there are skipped.
+    /// Removes messages in any state and appends their content to `gone`. Unknown ids are skipped.
     pub fn forget(&mut self, ids: &[EntryId], gone: &mut Vec<C>) {
         for id in ids {
             let Some(place) = self.table.find(*id) else {
@@ -75,8 +78,8 @@ impl<C: Handle> QueueMachine<C> {
         self.repack_holds();
     }
 
-    /// A message came back with these counts, held back until `until`. Answers whether it is
-    /// there.
+    /// Replays a return: sets the message's counts and makes it ready, or delays it until `until`.
+    /// Returns whether the message exists.
     pub fn returned(
         &mut self,
         id: EntryId,
@@ -87,8 +90,8 @@ impl<C: Handle> QueueMachine<C> {
         let Some(place) = self.table.find(id) else {
             return false;
         };
-        // A log may tell of several returns: hand-outs in between are not in it. The message keeps
-        // its place among the returned ones.
+        // The log may contain several returns of one message, without the deliveries between them.
+        // The message keeps its position among the returned ones.
         if until.is_none()
             && let Some(message) = self.table.get_mut(place)
             && message.state == State::Returned
@@ -108,8 +111,9 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
-    /// A message may have been handed out before, and nobody knows: it counts as acquired once and
-    /// keeps its place, so that a restart does not change the order of what was never out.
+    /// Marks a message that may or may not have been delivered before. It counts as acquired at
+    /// least once but keeps its position, so that a restart does not reorder messages that were
+    /// never delivered.
     pub fn maybe_acquired(&mut self, id: EntryId) {
         let place = self.table.find(id);
         if let Some(message) = place.and_then(|place| self.table.get_mut(place)) {
@@ -117,8 +121,8 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// A message waits for the confirms of its dead letter. It is published again by the next
-    /// dispatch. Answers whether it is there.
+    /// Restores a message as a pending dead letter. The next dispatch publishes it again. Returns
+    /// whether the message exists.
     pub fn restore_dead_letter(
         &mut self,
         id: EntryId,
@@ -137,15 +141,16 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
-    /// What a consumer holds, in order of hand-out; `None` when there is no such consumer.
+    /// Returns a consumer's unacked messages in delivery order, or `None` if there is no such
+    /// consumer.
     pub fn held_of(&self, consumer: ConsumerId) -> Option<Vec<EntryId>> {
         let lease = self.leases.find(consumer)?;
         let places = self.held_places(lease).into_iter();
         Some(places.filter_map(|place| self.table.id_at(place)).collect())
     }
 
-    /// Ready messages are held again by a channel that held them before this member led.
-    /// Answers how many were ready.
+    /// Makes ready messages unacked again, for a channel that held them before this member became
+    /// the leader. Returns how many were ready and have been reassigned.
     pub fn hold_again(
         &mut self,
         now: Timestamp,
@@ -165,7 +170,7 @@ impl<C: Handle> QueueMachine<C> {
             let Some(place) = self.table.find(*id) else {
                 continue;
             };
-            // No log tells of the end of a delay.
+            // The end of a delay is not logged, so a delayed message that is due counts as ready.
             if self.is_ready(place) || self.due_of(*id).is_some_and(|due| due <= now) {
                 self.move_out(place, |_| {});
                 self.place_held(place, lease, now);
@@ -198,20 +203,21 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// A live message.
+    /// Returns a view of a live message.
     pub fn entry(&self, id: EntryId) -> Option<EntryView<'_, C>> {
         let place = self.table.look_up(id)?;
         Some(self.view(id, self.table.get(place)?))
     }
 
-    /// Storage has moved a live message: replaces its handle and answers the one that it had; nothing
-    /// when the message is gone.
+    /// Replaces the handle of a message that storage has moved, and returns the old handle. Returns
+    /// `None` if the message is no longer in the queue.
     pub fn moved(&mut self, id: EntryId, content: C) -> Option<C> {
         let spot = self.table.spot(id)?;
         self.table.replace_content(spot, content)
     }
 
-    /// Live messages with this id or a later one, in order: a checkpoint takes them in slices.
+    /// Returns the live messages with this id or a greater one, in id order. A checkpoint uses this
+    /// to read the queue in slices.
     pub fn live_from(&self, id: EntryId) -> impl Iterator<Item = EntryView<'_, C>> {
         self.table
             .iter_from(id)
@@ -263,7 +269,7 @@ mod tests {
     use crate::queue::{Consumer, DispatchBudget, Effect};
     use crate::settings::{QueueKind, QueueSettings};
 
-    /// Whatever was there before, and whatever happens to them afterwards.
+    /// Covers tables that already hold messages, and later changes to the restored ones.
     #[test]
     fn waiting_messages_come_back_together_as_they_would_one_by_one() {
         let restored = |together: bool, before: u64, count: u64| {
@@ -308,7 +314,7 @@ mod tests {
         }
     }
 
-    /// A log tells of every return, but not of the hand-outs in between.
+    /// The log records every return, but not the deliveries between them.
     #[test]
     fn messages_that_the_log_returned_several_times_are_delivered_once_and_in_order() {
         let now = Timestamp(1);

@@ -1,13 +1,13 @@
-//! Whose turn it is: consumers that can be given a message, in turn within a priority, higher
-//! priorities first.
+//! Chooses the consumer for the next message: highest consumer priority first, and round robin
+//! within a priority.
 //!
-//! A consumer that is not open when its turn comes leaves the rotation; whoever opens it again
-//! puts it back, at the end. Those of one priority are a ring through their leases, so that each
-//! may leave from where it stands.
+//! The consumers of one priority form a ring, doubly linked through their slots, so that any of
+//! them can be removed in place. A consumer that cannot receive when it is next is removed from its
+//! ring. The code that gives it credit or resumes it adds it back at the end.
 
 use super::consumer_slots::Leases;
 
-/// Who stands next to a lease in its ring; itself, if it is alone.
+/// A slot's neighbours in its ring. A slot that is alone links to itself.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Neighbours {
     ahead: u32,
@@ -15,7 +15,7 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    /// Whether the lease that has these is alone.
+    /// Returns whether slot `itself`, which has these links, is alone in its ring.
     #[inline]
     pub(super) fn are_only(self, itself: u32) -> bool {
         self.behind == itself
@@ -30,12 +30,12 @@ struct Ring {
 
 #[derive(Debug, Default)]
 pub(super) struct Rotation {
-    /// Up to the highest priority.
+    /// Sorted by ascending priority.
     rings: Vec<Ring>,
 }
 
 impl Rotation {
-    /// Puts a lease at the end of its priority, if it is open and not there.
+    /// Appends a slot to the ring of its priority, if it can receive and is not in the ring yet.
     pub(super) fn join(&mut self, at: u32, leases: &mut Leases) {
         let lease = leases.get(at);
         if lease.is_queued() || !lease.is_open() {
@@ -63,7 +63,8 @@ impl Rotation {
         link(leases, at, behind);
     }
 
-    /// The lease whose turn it is. It stays first until `turn` or `leave`.
+    /// Returns the slot that gets the next message. It stays first until `advance` or `leave` is
+    /// called.
     #[inline]
     pub(super) fn first(&mut self, leases: &mut Leases) -> Option<u32> {
         loop {
@@ -75,7 +76,7 @@ impl Rotation {
         }
     }
 
-    /// The first has had its turn: it goes to the end, or out.
+    /// Moves the first slot to the end of its ring, or removes it if `stays` is false.
     #[inline]
     pub(super) fn turn(&mut self, stays: bool, leases: &mut Leases) {
         let Some(Ring { first, .. }) = self.rings.last_mut() else {
@@ -88,7 +89,7 @@ impl Rotation {
         }
     }
 
-    /// Takes a lease out, wherever it stands.
+    /// Removes a slot from its ring, at any position.
     pub(super) fn leave(&mut self, at: u32, leases: &mut Leases) {
         let lease = leases.get_mut(at);
         let (Some(Neighbours { ahead, behind }), Ok(index)) =
@@ -106,7 +107,7 @@ impl Rotation {
         }
     }
 
-    /// Its index, or the one that it would have.
+    /// Returns the index of this priority's ring, or the index at which to insert it.
     fn ring_of(&self, priority: i64) -> Result<usize, usize> {
         self.rings
             .binary_search_by_key(&priority, |ring| ring.priority)

@@ -1,5 +1,5 @@
-//! A queue's settings as its machine applies them: small, without names, with the differences
-//! between the queue types resolved.
+//! A queue's settings in the form that the state machine uses: compact, without names, and with the
+//! differences between queue types resolved.
 
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,
@@ -15,15 +15,15 @@ use crate::settlement::ReturnCause;
 /// What happens at a length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AtLimit {
-    /// Heads are dropped.
+    /// Messages are dropped from the head.
     DropHead,
-    /// New messages are refused; the flag says whether they are dead-lettered too.
+    /// New messages are refused. The flag says whether they are also dead-lettered.
     Refuse { dead_letter: bool },
-    /// Nothing here: the driver holds publishers or moves bytes to disk.
+    /// The machine does nothing. The driver blocks publishers or moves messages to disk.
     Nothing,
 }
 
-/// What happens to the messages that die.
+/// What happens to a message that is rejected, expires or exceeds a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnDeath {
     Drop,
@@ -47,7 +47,7 @@ pub(super) struct Rules {
     pub(super) delivery_limit: Option<u32>,
     pub(super) expire_anywhere: bool,
     pub(super) poison_loop_returns: Option<u32>,
-    /// `NO_LIMIT` is for ever.
+    /// `NO_LIMIT` means no timeout.
     consumer_timeout_ms: u64,
     retry: Option<Box<DelayedRetry>>,
 }
@@ -95,20 +95,20 @@ impl Rules {
         }
     }
 
-    /// How long a consumer with this timeout of its own may keep a delivery; `NO_LIMIT` is for
-    /// ever. A timeout of 0 ends in the next millisecond: in the same one a delivery could be
-    /// late, handed out and late again without end.
+    /// Returns the timeout in milliseconds for a consumer with this timeout of its own, or
+    /// `NO_LIMIT` if there is none. A timeout of 0 becomes 1. Otherwise a message could time out,
+    /// be delivered and time out again endlessly within one millisecond.
     // rabbitmq: quorum, consumer timeout
     pub(super) fn timeout_of(&self, own: Option<u64>) -> u64 {
         own.unwrap_or(self.consumer_timeout_ms).max(1)
     }
 
-    /// Whether there is any length limit.
+    /// Returns whether the queue has any length limit.
     pub(super) fn is_limited(&self) -> bool {
         (self.max_length & self.max_bytes) != u64::MAX
     }
 
-    /// The level of a message with this priority property.
+    /// Returns the level of a message with this `priority` property.
     // rabbitmq: queues, priorities
     pub(super) fn level(&self, priority: Option<u8>) -> u8 {
         let unset = match self.kind {
@@ -118,10 +118,10 @@ impl Rules {
         priority.unwrap_or(unset).min(self.priority_max)
     }
 
-    /// When a message ends that arrives at `now` and has this end of its own.
+    /// Returns when a message expires, given its arrival time `now` and its own expiry time.
     ///
-    /// A time to live of 0 ends one millisecond later: until then a consumer that is ready may
-    /// take it, as in RabbitMQ.
+    /// A TTL of 0 expires one millisecond later. Until then a waiting consumer can receive the
+    /// message, as in RabbitMQ.
     // rabbitmq: queues, ttl and expiry
     pub(super) fn expiry(&self, now: Timestamp, own: Option<Timestamp>) -> Option<Timestamp> {
         let by_queue = self
@@ -134,7 +134,7 @@ impl Rules {
         earliest.map(|at| at.max(Timestamp(now.0.saturating_add(1))))
     }
 
-    /// Whether a return for this cause raises the delivery count.
+    /// Returns whether a return with this cause increments the delivery count.
     // rabbitmq: quorum, delivery counting
     pub(super) fn counts(&self, cause: ReturnCause) -> bool {
         match self.counts {
@@ -143,8 +143,8 @@ impl Rules {
         }
     }
 
-    /// Whether dead letters tell what their messages went through. Where RabbitMQ's counting is wanted they are
-    /// as RabbitMQ writes them.
+    /// Returns whether dead letters carry their delivery history in headers. With RabbitMQ's way of
+    /// counting deliveries they do not, so that they look exactly like RabbitMQ's.
     pub(super) fn letters_tell(&self) -> bool {
         self.counts == DeliveryLimitCounts::Returns
     }
@@ -154,8 +154,8 @@ impl Rules {
             .is_some_and(|limit| delivery_count > limit)
     }
 
-    /// Until when a return for this cause is held back. Which causes are failures does not
-    /// depend on what counts towards the limit.
+    /// Returns the time until which a return with this cause is delayed, or `None` if it is not.
+    /// Which causes are failures is independent of which ones count towards the delivery limit.
     // rabbitmq: quorum, delayed retry
     pub(super) fn retry_at(
         &self,
@@ -177,14 +177,14 @@ impl Rules {
     }
 }
 
-/// The delay of the `nth` counted return of a message. Chance comes from the message's number and
-/// the count, so that every member of a group and every replay gets the same.
+/// Returns the delay for the `nth` counted return of a message. The jitter is derived from the
+/// message id and the count, so every replica and every replay computes the same delay.
 fn retry_delay_ms(retry: DelayedRetry, nth: u32, id: EntryId) -> u64 {
     let grown_ms = match retry.multiplier_permille {
         None => retry.min_ms.saturating_mul(u64::from(nth)),
         Some(permille) => {
             let factor = f64::from(permille) / 1000.0;
-            // A cast of what is too large saturates.
+            // The cast saturates if the value is too large.
             (retry.min_ms as f64 * factor.powi(i32::try_from(nth - 1).unwrap_or(i32::MAX))) as u64
         }
     };
@@ -194,7 +194,7 @@ fn retry_delay_ms(retry: DelayedRetry, nth: u32, id: EntryId) -> u64 {
     delay_ms - ((most_off * chance) >> 32) as u64
 }
 
-/// A number that looks random: the finaliser of SplitMix64.
+/// The SplitMix64 finaliser, used as a deterministic source of jitter.
 fn mixed(mut bits: u64) -> u64 {
     bits = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

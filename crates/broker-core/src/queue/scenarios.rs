@@ -1,4 +1,5 @@
-//! The rules of queues as stories. Each test is one rule of the reference.
+//! Scripted tests of the queue rules, in the language of `script`. Each test covers one rule of the
+//! reference.
 
 mod consumers;
 mod dead_letters;

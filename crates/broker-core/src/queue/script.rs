@@ -1,17 +1,27 @@
-//! Stories about a queue as text, and the one function that plays them.
+//! A small script language for queue tests. `check` runs a script.
 //!
-//! A line is a command, and after `=>` what has to come of it; `-` is nothing, and without `=>` it does
-//! not matter. Commands hand out what they make possible, save `enqueue` and `settle`-like ones
-//! on paused consumers. Effects are written as:
+//! Each line is a command, optionally followed by `=>` and the expected effects. `-` expects no
+//! effects, and without `=>` the effects are not checked. Most commands dispatch afterwards, though
+//! paused consumers still get nothing. The exceptions include `enqueue`, `get` and the commands
+//! that restore state. Effects are written as:
 //!
 //! ```text
-//! c1:a          delivered to consumer c1            c1:a*(2,3)    again: delivery count 2, acquired 3
-//! h1:a          fetched by channel h1               a!acked       gone, and why
-//! a~expired     dead-lettered once, and why         a~~expired    dead-lettered and kept
-//! a~expired[bad]  with the application's reason
-//! a^  a^+100    came back, held back for 100 ms     a/overflow    refused
-//! a=expired     kept for its dead letter    poison(c1,a,11)   given back too often
-//! late(c1,a,1,close)  timed out                     c1!cancelled  active(c1)  queue-expired
+//! c1:a                delivered to consumer c1
+//! c1:a*(2,3)          redelivered, with delivery count 2 and acquired count 3
+//! h1:a                fetched by channel h1
+//! a!acked             removed, with the reason
+//! a/overflow          refused, with the reason
+//! a^                  requeued
+//! a^+100              requeued, delayed by 100 ms
+//! a~expired           dead-lettered at most once, with the reason
+//! a~expired[bad]      the same, with the application's reason
+//! a=expired           became a pending dead letter
+//! a~~expired          dead-lettered and kept until confirmed
+//! poison(c1,a,11)     returned too often
+//! late(c1,a,1,close)  timed out
+//! c1!cancelled        consumer cancelled
+//! active(c1)          new single active consumer
+//! queue-expired       the queue expired
 //! ```
 
 use std::collections::BTreeMap;
@@ -24,7 +34,7 @@ use crate::settings::{
 };
 use crate::time::{Millis, Timestamp};
 
-/// Plays a script; panics with the line that does not hold.
+/// Runs a script. Panics with the first line whose expectation fails.
 pub(super) fn check(script: &str) {
     let mut stage = Stage::new();
     for (number, line) in script.lines().enumerate() {
@@ -57,7 +67,7 @@ struct Stage {
     consumers: BTreeMap<String, (ConsumerId, HolderId)>,
     holders: BTreeMap<String, HolderId>,
     last_id: u64,
-    /// Deliveries that the consumers' tenants have room for; all, if none.
+    /// The remaining quota of unacked deliveries of the consumers' tenants. `None` means unlimited.
     room: Option<u64>,
 }
 
@@ -66,7 +76,7 @@ fn number(text: &str) -> u64 {
         .unwrap_or_else(|_| panic!("{text} is no number"))
 }
 
-/// `key=value` words, and bare words as keys without value.
+/// Parses `key=value` words. A bare word is a key with an empty value.
 fn options<'a>(words: &[&'a str]) -> Vec<(&'a str, &'a str)> {
     words
         .iter()
@@ -389,7 +399,7 @@ impl Stage {
             Ok(Some(got)) => {
                 assert_eq!(got.ready_left, self.queue.counts().ready);
                 let got = self.show(&Effect::Deliver(got.delivery));
-                // Heads that had expired went first.
+                // Expired heads were removed before the delivery, so list their effects first.
                 self.transcribe();
                 self.seen.push(got);
             }
@@ -430,8 +440,8 @@ impl Stage {
         }
     }
 
-    /// The order in which all that is ready is fetched, without taking it: on a copy of what the
-    /// queue would hand to a consumer with no acks.
+    /// Asserts the order of all ready messages by fetching them with no-ack, which removes them
+    /// from the queue.
     fn order(&mut self, words: &[&str]) {
         let holder = HolderId(u64::MAX);
         let mut names = Vec::new();
@@ -556,7 +566,7 @@ impl Stage {
         format!("{who}:{}{again}", delivery.content)
     }
 
-    /// What holds after every line: counts are the sums of what is there.
+    /// Checks, after every line, that the counters match the live messages.
     fn audit(&self, line: &str) {
         let counts = self.queue.counts();
         let (mut ready, mut unacked, mut delayed, mut dead) = (0, 0, 0, 0);

@@ -1,4 +1,4 @@
-//! How deliveries end: acked, discarded or returned.
+//! Settling deliveries: ack, discard and requeue.
 
 use super::consumer_slots::Leases;
 use super::counts::Amount;
@@ -17,15 +17,16 @@ use crate::settlement::{DiscardCause, ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
 impl<C: Handle> QueueMachine<C> {
-    /// Clients have settled deliveries that were taken back before: counted, and nothing else.
+    /// Counts settlements of deliveries that the queue had already requeued. They have no other
+    /// effect.
     // rabbitmq: consumer timeout, late acks
     pub fn settled_late(&mut self, deliveries: u64) {
         self.late_settles += deliveries;
     }
 
-    /// Ends deliveries that this channel holds, in the order given, and answers how many it
-    /// held. Others are counted as late and otherwise ignored. The credit counts at once;
-    /// nothing is handed out.
+    /// Settles this channel's deliveries in the given order, and returns how many of them the
+    /// channel held. The other ids are counted as late and otherwise ignored. Credit is returned at
+    /// once, but this method does not dispatch.
     // amqp 1.8.3.13, 1.8.3.14; rabbitmq: basic.nack
     pub fn settle(
         &mut self,
@@ -58,8 +59,9 @@ impl<C: Handle> QueueMachine<C> {
         settled
     }
 
-    /// Ends messages that clients settled under an earlier leader, which did not live to log it,
-    /// whoever has them now. Those that are gone are skipped, and what was given back is back already.
+    /// Applies settlements that clients sent to an earlier leader, which failed before logging
+    /// them. They apply whichever channel holds the messages now. Messages that no longer exist are
+    /// skipped, and so are requeues, because the failover has already requeued those messages.
     pub fn settled_before(
         &mut self,
         now: Timestamp,
@@ -90,8 +92,9 @@ impl<C: Handle> QueueMachine<C> {
         self.after_settle(now, how, out);
     }
 
-    /// A delivery that never left, since the driver could not read the message: it is held back until then, and
-    /// none of its counts changes. Answers whether the channel held it.
+    /// Undoes a delivery that was never sent because the driver could not read the message. The
+    /// message is delayed until `until`, and its counts do not change. Returns whether the channel
+    /// held it.
     pub fn set_aside(
         &mut self,
         holder: HolderId,
@@ -118,8 +121,9 @@ impl<C: Handle> QueueMachine<C> {
         true
     }
 
-    /// The usual end of a delivery: of the first of these, and of those behind it that are its neighbours in the table.
-    /// Answers how many that were; none if the channel does not hold the first.
+    /// The fast path for acks. Acks the first id, and the following ids for as long as they are
+    /// adjacent in the table. Returns how many were acked, or `None` if the channel does not hold
+    /// the first.
     fn ack(&mut self, holder: HolderId, ids: &[EntryId], out: &mut Effects<C>) -> Option<usize> {
         let spot = self.table.spot(*ids.first()?)?;
         let (mut acked, mut last) = (Amount::default(), None);
@@ -170,7 +174,7 @@ impl<C: Handle> QueueMachine<C> {
         let lease = self.lease_of(place);
         self.note_attempt(now, place, AttemptEnd::Discarded(cause));
         if let Some(message) = self.table.get_mut(place) {
-            // It was handed out once more.
+            // Count the delivery that has just ended.
             message.acquired_count = message.acquired_count.saturating_add(1);
             if cause == DiscardCause::Reject {
                 message.delivery_count = message.delivery_count.saturating_add(1);
@@ -189,8 +193,8 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// A held message comes back: to its line, held back for a while, or dead when that was once
-    /// too often.
+    /// Requeues an unacked message. It becomes ready or delayed, or is dead-lettered or dropped if
+    /// it exceeds the delivery limit.
     // rabbitmq: quorum, delivery counting; queues, requeued
     pub(super) fn give_back(
         &mut self,
@@ -232,7 +236,7 @@ impl<C: Handle> QueueMachine<C> {
         }
     }
 
-    /// A delivery ends otherwise than by an ack: its dead letter will tell.
+    /// Records a delivery that ended without an ack, for the headers of a later dead letter.
     fn note_attempt(&mut self, now: Timestamp, place: Place, end: AttemptEnd) {
         let Some((since, lease)) = self.hold_of(place) else {
             return;
@@ -276,8 +280,9 @@ impl<C: Handle> QueueMachine<C> {
         Some((hold.since, hold.lease))
     }
 
-    /// What the application says of a delivery that it holds, for its dead letter. Answers whether
-    /// the channel holds it and there is room to remember.
+    /// Stores the application's reason for a delivery that it holds, for the headers of a later
+    /// dead letter. Returns false if the channel does not hold the delivery or the history limit is
+    /// reached.
     pub fn note_reason(&mut self, holder: HolderId, id: EntryId, reason: &str) -> bool {
         let Some((place, _)) = self.held_by(holder, id) else {
             return false;
@@ -285,7 +290,8 @@ impl<C: Handle> QueueMachine<C> {
         self.pasts.get_or_insert_default().say(place, reason)
     }
 
-    /// A hold of this lease has ended: it may be served again, or be over.
+    /// Updates a slot after one of its deliveries has ended: it may rejoin the round robin, or be
+    /// freed.
     pub(super) fn after_release(&mut self, at: u32) {
         after_release(&mut self.leases, &mut self.rotation, at);
     }
@@ -293,18 +299,19 @@ impl<C: Handle> QueueMachine<C> {
     pub(super) fn after_settle(&mut self, now: Timestamp, how: Settlement, out: &mut Effects<C>) {
         self.elect_after_settle(out);
         if self.rules.kind == QueueKind::Quorum {
-            // It was in use as long as somebody had a message of it.
+            // A quorum queue counts as used for as long as it has unacked messages.
             self.last_used = self.last_used.max(now);
         }
         if matches!(how, Settlement::Requeue(_)) {
             self.enforce_limits_on_returns(now, out);
-            // The millisecond of grace that a time to live of 0 has is for the first delivery.
+            // A TTL of 0 has one millisecond of grace, which applies only to the first delivery.
             self.expire(now + Millis(1), out);
         }
         self.repack_holds();
     }
 
-    /// Gives memory back after a burst of deliveries. Amortised by the settles before it.
+    /// Frees slab memory after a burst of deliveries. The cost is amortised over the preceding
+    /// settlements.
     pub(super) fn repack_holds(&mut self) {
         if !self.holds.is_sparse() {
             return;

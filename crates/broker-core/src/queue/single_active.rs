@@ -1,6 +1,6 @@
-//! The single active consumer: who it is, and when it makes room for another.
+//! Single active consumer: which consumer is active, and when it steps down for another.
 //!
-//! Knows consumers by their leases; not messages.
+//! Consumers are identified by their slot numbers.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,21 +11,22 @@ use super::handle::Handle;
 use super::machine::QueueMachine;
 use crate::settings::QueueKind;
 
-/// The greatest is preferred: by priority, by what it takes at once, and who came first.
+/// Orders candidates, with the greatest preferred: by priority, then by prefetch, then oldest
+/// first.
 type Rank = (i64, u64, Reverse<u64>);
 
-/// The leases of all consumers of such a queue.
+/// The slots of all consumers of a queue with a single active consumer, by rank.
 pub(super) type Candidates = BTreeMap<Rank, u32>;
 
 impl<C: Handle> QueueMachine<C> {
-    /// A new consumer may be chosen.
+    /// Adds a new consumer to the candidates.
     pub(super) fn nominate(&mut self, at: u32) {
         if let Some(rank) = self.rank(at) {
             self.candidates.get_or_insert_default().insert(rank, at);
         }
     }
 
-    /// It is about to end.
+    /// Removes a consumer that is about to be cancelled from the candidates.
     pub(super) fn withdraw(&mut self, at: u32) {
         if let (Some(rank), Some(candidates)) = (self.rank(at), &mut self.candidates) {
             candidates.remove(&rank);
@@ -35,7 +36,7 @@ impl<C: Handle> QueueMachine<C> {
     fn rank(&self, at: u32) -> Option<Rank> {
         let lease = self.leases.get(at);
         let consumer = lease.consumer()?;
-        // rabbitmq: quorum queues prefer who takes most at once, by its prefetch.
+        // rabbitmq: quorum queues prefer the consumer with the largest prefetch.
         let credit = match self.rules.kind {
             QueueKind::Quorum => self.takes_at_once(consumer),
             QueueKind::Classic => 0,
@@ -43,7 +44,7 @@ impl<C: Handle> QueueMachine<C> {
         Some((lease.priority, credit, Reverse(lease.joined)))
     }
 
-    /// A delivery has ended: the single active consumer may step down now.
+    /// Runs an election after a settlement, if the active consumer is gone or is stepping down.
     pub(super) fn elect_after_settle(&mut self, out: &mut Effects<C>) {
         if !self.rules.single_active {
             return;
@@ -74,7 +75,7 @@ impl<C: Handle> QueueMachine<C> {
             self.bench(at, false);
             return;
         }
-        // The one that steps down finishes what it holds first.
+        // A consumer that steps down first settles its unacked deliveries.
         self.bench(at, true);
         if idle && rival.is_some() {
             self.activate(rival, out);
@@ -86,7 +87,8 @@ impl<C: Handle> QueueMachine<C> {
         candidates.find(|at| Some(*at) != except && !self.leases.get(*at).is_late())
     }
 
-    /// A consumer had messages in hand before this member led: it was the active one, whoever came first since.
+    /// Makes a consumer active because it had unacked deliveries before this member became the
+    /// leader. It was the active one then, whichever consumer attached to the new leader first.
     pub(super) fn keep_active(&mut self, at: u32) {
         let Some(other) = self.active.filter(|other| *other != at) else {
             return;

@@ -1,9 +1,18 @@
-//! Where a queue keeps its live messages: in order of arrival, in chunks.
+//! The message table: a queue's live messages in order of arrival, stored in chunks.
 //!
-//! A place is dense and never used again, so a place is found by arithmetic, and an id beside
-//! the last one found or by bisection. A chunk that is empty goes; one with few survivors is
-//! packed, so a stuck message keeps little more than itself. Knows nothing of the order of
-//! delivery.
+//! Each message gets a `TablePosition`. Positions are dense and never reused, so a lookup by
+//! position is arithmetic. A lookup by id first tries the position after the last one found, and
+//! then uses binary search. The table is independent of the delivery order.
+//!
+//! A *chunk* covers `CHUNK_LEN` positions, and a *slot* is a position within its chunk. The
+//! *directory* is the list of chunks. A chunk has one of three forms:
+//!
+//! - *Dense*: one cell per slot.
+//! - *Sparse*: only the few remaining messages, so that a stuck message retains little more than
+//!   its own memory.
+//! - *Packed*: a compact form for a full chunk of ready messages that were never delivered.
+//!
+//! Empty chunks are removed.
 
 mod chunk;
 mod ids;
@@ -27,27 +36,27 @@ pub(super) use range::Stretch;
 /// directory is short.
 const CHUNK_LEN: u64 = 128;
 
-/// With fewer survivors than this a full chunk is packed.
+/// A full chunk with fewer live messages than this is compacted to the sparse form.
 const PACK_BELOW: u16 = 16;
 
 /// Capacity, in messages, that an empty queue keeps for its next burst.
 const KEPT_WHEN_EMPTY: usize = 8;
 
-/// Capacity, in chunks, below which the directory stays as it is.
+/// A directory with at most this capacity, in chunks, is not shrunk.
 const KEPT_CHUNKS: usize = 4;
 
-/// Where a message is in its table: the how-manyth it was.
+/// A message's position in its table: its sequence number in order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Place(u64);
 
 impl Place {
-    /// The first places that a table gives.
+    /// Returns the first `count` positions that a table assigns.
     #[cfg(test)]
     pub(super) fn first(count: u64) -> impl Iterator<Item = Place> {
         (0..count).map(Place)
     }
 
-    /// The place that is given `count` places later.
+    /// Returns the position `count` after this one.
     pub(super) fn plus(self, count: u64) -> Place {
         Place(self.0 + count)
     }
@@ -61,7 +70,7 @@ impl Place {
     }
 }
 
-/// Where a message is at this moment: valid until the table changes.
+/// The current chunk index and cell index of a message. Valid only until the table changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spot {
     chunk: usize,
@@ -72,16 +81,18 @@ pub(super) struct Spot {
 pub(super) struct Table<C: Handle> {
     chunks: VecDeque<Chunk<C>>,
     next: Place,
-    /// The last place found by id: settles come in order of delivery, so the next is often
-    /// beside it.
+    /// The last position found by id. Settlements arrive in delivery order, so the next lookup is
+    /// often for the following position.
     found: Place,
     live: usize,
-    /// Those of the live ones that their publishers want kept.
+    /// Totals of the live messages that are persistent.
     persistent: Amount,
     last_id: Option<EntryId>,
-    /// The number of the first chunk; a wrong one would only be slower.
+    /// The number of the first chunk. This is only a hint: a wrong value makes lookups slower, not
+    /// incorrect.
     first_number: u64,
-    /// Messages in the last chunk when the table was last emptied: the next burst may be as long.
+    /// The number of slots used in the last chunk when the table last became empty. It is the
+    /// initial capacity for the next burst, which may be as long.
     burst: u8,
 }
 
@@ -108,18 +119,18 @@ impl<C: Handle> Table<C> {
         self.persistent
     }
 
-    /// The greatest id that was ever appended.
+    /// Returns the greatest id that was ever appended.
     pub(super) fn last_id(&self) -> Option<EntryId> {
         self.last_id
     }
 
-    /// Whether this id may be appended: greater than all before.
+    /// Returns whether this id is greater than all earlier ones, and so may be appended.
     pub(super) fn takes(&self, id: EntryId) -> bool {
         self.last_id.is_none_or(|last| id > last)
     }
 
-    /// Appends messages with ids one after the other, of which the table `takes` the first. Answers the first place, and
-    /// what there is.
+    /// Appends messages with consecutive ids. `first_id` must pass `accepts_id`. Returns the first
+    /// position and the amount appended.
     #[inline(always)]
     pub(super) fn extend(
         &mut self,
@@ -155,9 +166,11 @@ impl<C: Handle> Table<C> {
         (first, all)
     }
 
-    /// Appends as many messages as make a full chunk, which wait and are put down already, all of one level
-    /// and persistent or none. Answers the first place and what there is; `None`, and takes none, when the
-    /// next message opens no chunk or there are too few. Ids must increase, and be such that the table `takes`.
+    /// Appends one full chunk in packed form. The messages are ready, have packed handles, and
+    /// share their level and persistence. Their ids must increase and pass `accepts_id`.
+    ///
+    /// Returns the first position and the amount appended. Returns `None`, and consumes no message,
+    /// if the next position does not start a chunk or there are too few messages.
     pub(super) fn push_chunk(
         &mut self,
         level: u8,
@@ -172,7 +185,7 @@ impl<C: Handle> Table<C> {
         let (first_id, amount) = (resting.id_at(0)?, resting.amount());
         debug_assert!(self.takes(first_id));
         if self.live == 0 {
-            // One may have been kept for a burst.
+            // An empty chunk may have been kept for the next burst.
             self.chunks.clear();
         }
         self.next = place.plus(CHUNK_LEN);
@@ -191,14 +204,14 @@ impl<C: Handle> Table<C> {
     fn chunk_is_full(&mut self) {
         let last = self.chunks.len() - 1;
         self.tidy(last);
-        // Tidying may have removed it.
+        // Compaction may have removed the chunk.
         if let Some(chunk) = self.chunks.get_mut(last) {
             chunk.rest();
         }
     }
 
-    /// Gives a message another handle and answers the one that it had. With the last message of a chunk
-    /// the whole chunk may be put down: handles change in the order of the messages, mostly.
+    /// Replaces a message's handle and returns the old one. Handles are usually replaced in message
+    /// order, so the last message of a chunk triggers an attempt to pack the chunk.
     pub(super) fn replace_content(&mut self, spot: Spot, content: C) -> Option<C> {
         let chunk = self.chunks.get_mut(spot.chunk)?;
         let before = chunk.replace_content(spot.cell, content)?;
@@ -230,7 +243,7 @@ impl<C: Handle> Table<C> {
         }
     }
 
-    /// A chunk has few messages left, or the table none.
+    /// Frees memory when a chunk has few messages left or the table is empty.
     #[inline(never)]
     fn thin_out(&mut self, at: usize) {
         match self.live {
@@ -239,7 +252,8 @@ impl<C: Handle> Table<C> {
         }
     }
 
-    /// Drops or packs a chunk that has become sparse, once it can get no more messages.
+    /// Removes an empty chunk or compacts a nearly empty one, unless messages can still be appended
+    /// to it.
     fn tidy(&mut self, at: usize) {
         let chunk = &mut self.chunks[at];
         if chunk.number == self.next.chunk() {
@@ -254,7 +268,7 @@ impl<C: Handle> Table<C> {
         }
     }
 
-    /// The table is empty: keeps next to nothing, and begins a chunk with the next message.
+    /// Frees almost all memory of an empty table. The next message starts a new chunk.
     fn reset(&mut self) {
         self.burst = CHUNK_LEN as u8;
         if self.next.slot() != 0 {
@@ -272,11 +286,12 @@ impl<C: Handle> Table<C> {
         }
     }
 
-    // --- By place. ---
+    // --- Access by position. ---
 
     #[inline]
     fn chunk_index(&self, number: u64) -> Option<usize> {
-        // Without gaps this is it; each gap only moves it towards the front.
+        // This is the index if no chunk in between was removed. Each gap moves the chunk towards
+        // the front.
         let latest = number.wrapping_sub(self.first_number) as usize;
         match self.chunks.get(latest) {
             Some(chunk) if chunk.number == number => Some(latest),
@@ -291,7 +306,7 @@ impl<C: Handle> Table<C> {
             .ok()
     }
 
-    /// Where the message of a place is, for the calls that directly follow.
+    /// Resolves a position to a cell index, for the calls that directly follow.
     #[inline(always)]
     pub(super) fn locate(&self, place: Place) -> Option<Spot> {
         let chunk = self.chunk_index(place.chunk())?;
@@ -299,19 +314,20 @@ impl<C: Handle> Table<C> {
         Some(Spot { chunk, cell })
     }
 
-    /// The message of a spot, with its id.
+    /// Returns the message in a cell, with its id.
     #[inline]
     pub(super) fn at(&self, spot: Spot) -> Option<(EntryId, Cow<'_, Message<C>>)> {
         self.chunks[spot.chunk].at(spot.cell)
     }
 
-    /// The message of a spot, with its id.
+    /// Returns the message in a cell, with its id, for modification.
     #[inline(always)]
     pub(super) fn at_mut(&mut self, spot: Spot) -> Option<(EntryId, &mut Message<C>)> {
         self.chunks[spot.chunk].at_mut(spot.cell)
     }
 
-    /// Lets `visit` go through the messages from a spot on, and take some out.
+    /// Calls `visit` with a cursor that starts at this cell and may remove messages. Updates the
+    /// counts and frees memory afterwards.
     #[inline(always)]
     pub(super) fn stretch<R>(
         &mut self,
@@ -328,7 +344,7 @@ impl<C: Handle> Table<C> {
         self.persistent.sub_all(stretch.taken_persistent);
         self.live -= usize::from(taken);
         chunk.live -= taken;
-        // Messages that leave the first chunk in their order will all have left soon.
+        // Do not compact the first chunk while it drains in order: it will soon be empty.
         let drains =
             |live| spot.chunk == 0 && live > 0 && end as u64 + u64::from(live) == CHUNK_LEN;
         if chunk.live < PACK_BELOW && !drains(chunk.live) {
@@ -345,12 +361,12 @@ impl<C: Handle> Table<C> {
         self.cell_mut(place).map(|(_, message)| message)
     }
 
-    /// The message of a place, with its id.
+    /// Returns the message at a position, with its id.
     pub(super) fn cell_mut(&mut self, place: Place) -> Option<(EntryId, &mut Message<C>)> {
         self.at_mut(self.locate(place)?)
     }
 
-    /// The id of a live message.
+    /// Returns the id of the live message at a position.
     pub(super) fn id_at(&self, place: Place) -> Option<EntryId> {
         self.at(self.locate(place)?).map(|(id, _)| id)
     }
@@ -359,9 +375,9 @@ impl<C: Handle> Table<C> {
         self.stretch(self.locate(place)?, |stretch| stretch.take())
     }
 
-    // --- By id. ---
+    // --- Access by id. ---
 
-    /// Where a live message is, for the calls that directly follow.
+    /// Resolves the id of a live message to a cell index, for the calls that directly follow.
     #[inline(always)]
     pub(super) fn spot(&mut self, id: EntryId) -> Option<Spot> {
         let beside = Place(self.found.0 + 1);
@@ -376,17 +392,17 @@ impl<C: Handle> Table<C> {
         Some(spot)
     }
 
-    /// Whatever is looked for by its id next may well be behind this place.
+    /// Hints that the next lookup by id is likely to be for the position after this one.
     pub(super) fn look_behind(&mut self, place: Place) {
         self.found = place;
     }
 
-    /// The place of a live message.
+    /// Returns the position of a live message.
     pub(super) fn find(&mut self, id: EntryId) -> Option<Place> {
         self.spot(id).map(|_| self.found)
     }
 
-    /// As `find`, without remembering.
+    /// Like `find`, but neither uses nor updates the search hint.
     pub(super) fn look_up(&self, id: EntryId) -> Option<Place> {
         self.bisect(id).map(|(place, _)| place)
     }
@@ -401,7 +417,7 @@ impl<C: Handle> Table<C> {
         Some((place, Spot { chunk: at, cell }))
     }
 
-    /// Live messages with this id or a later one, in order.
+    /// Returns the live messages with this id or a greater one, in order.
     pub(super) fn iter_from(
         &self,
         id: EntryId,
@@ -413,7 +429,7 @@ impl<C: Handle> Table<C> {
             .skip_while(move |(entry, _)| *entry < id)
     }
 
-    /// Live messages with their places, in order.
+    /// Returns the live messages with their positions, in order.
     pub(super) fn places(&self) -> impl Iterator<Item = (Place, Cow<'_, Message<C>>)> {
         self.chunks.iter().flat_map(|chunk| {
             let first = chunk.number * CHUNK_LEN;
@@ -422,7 +438,7 @@ impl<C: Handle> Table<C> {
         })
     }
 
-    /// Bytes that the table takes, contents not counted beyond their own size.
+    /// Returns the bytes that the table uses, excluding what content handles point to.
     pub(super) fn memory_bytes(&self) -> usize {
         let cells: usize = self.chunks.iter().map(Chunk::memory_bytes).sum();
         cells + self.chunks.capacity() * size_of::<Chunk<C>>()

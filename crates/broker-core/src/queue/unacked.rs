@@ -1,15 +1,16 @@
-//! Who holds which delivery, in order of hand-out.
+//! A queue's unacked deliveries, per consumer slot and in delivery order.
 //!
-//! Each lease (a consumer, a cancelled consumer, or the fetches of a channel) has a list of
-//! holds, linked through one slab: settling in any order touches neighbours only, and the head
-//! is the oldest and so the first to time out. Knows nothing of messages but their place.
+//! Each slot (a consumer, a cancelled consumer, or a channel's `basic.get` calls) has a doubly
+//! linked `UnackedList`. All lists share one `UnackedSlab`. Settling in any order touches only the
+//! neighbouring entries, and the head of a list is its oldest delivery and so the first to time
+//! out. Messages are referred to by table position.
 
 use super::table::Place;
 use crate::time::Timestamp;
 
 const NONE: u32 = u32::MAX;
 
-/// Slots that an emptied slab keeps.
+/// Capacity, in entries, that an emptied slab keeps.
 const KEPT_SLOTS: usize = 16;
 
 /// One delivery that is neither acked nor returned.
@@ -18,7 +19,7 @@ pub(super) struct Hold {
     pub(super) place: Place,
     pub(super) since: Timestamp,
     pub(super) lease: u32,
-    /// Size of the message.
+    /// The size of the message.
     bytes: u32,
     previous: u32,
     next: u32,
@@ -30,7 +31,7 @@ impl Hold {
     }
 }
 
-/// The ends of a lease's list.
+/// The ends and the totals of one consumer slot's list.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HoldList {
     first: u32,
@@ -51,7 +52,7 @@ impl HoldList {
         self.len
     }
 
-    /// Size of the messages that are held.
+    /// Returns the total size of the list's messages.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -77,19 +78,19 @@ impl Holds {
         }
     }
 
-    /// All are held since this moment.
+    /// Sets the start time of every delivery to `now`.
     pub(super) fn begin_anew(&mut self, now: Timestamp) {
         self.slots.iter_mut().for_each(|hold| hold.since = now);
     }
 
-    /// A live hold.
+    /// Returns the delivery at this index, which must be in use.
     #[inline]
     pub(super) fn get(&self, at: u32) -> &Hold {
         &self.slots[at as usize]
     }
 
-    /// Appends to the lease's list and answers the hold's number. Times within a list never
-    /// decrease, even when the clock does.
+    /// Appends a delivery to a slot's list and returns its index. Start times within a list never
+    /// decrease, even if the clock goes backwards.
     #[inline(always)]
     pub(super) fn push(
         &mut self,
@@ -134,7 +135,7 @@ impl Holds {
         at
     }
 
-    /// Takes a hold out of its lease's list.
+    /// Removes a delivery from its slot's list.
     #[inline(always)]
     pub(super) fn remove(&mut self, list: &mut HoldList, at: u32) {
         let hold = self.slots[at as usize];
@@ -159,18 +160,19 @@ impl Holds {
         self.free = at;
     }
 
-    /// The hold behind this one in its list.
+    /// Returns the delivery that follows this one in its list.
     pub(super) fn next(&self, at: u32) -> Option<u32> {
         let next = self.slots[at as usize].next;
         (next != NONE).then_some(next)
     }
 
-    /// Whether most of the slab is free, so that `repack` pays.
+    /// Returns whether most of the slab is free, so that `compact` is worthwhile.
     pub(super) fn is_sparse(&self) -> bool {
         self.slots.len() > KEPT_SLOTS && self.live * 4 < self.slots.len()
     }
 
-    /// Moves the lists together and gives memory back. `moved` learns each hold's new number.
+    /// Rebuilds the slab without gaps, to free memory. Calls `moved` with the new index of each
+    /// delivery.
     pub(super) fn repack<'a>(
         &mut self,
         lists: impl Iterator<Item = &'a mut HoldList>,

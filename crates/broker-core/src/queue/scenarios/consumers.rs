@@ -1,4 +1,4 @@
-//! Who is served: turns, credit, pauses, exclusive consumers, basic.get.
+//! Round robin, credit, pauses, exclusive consumers and `basic.get`.
 
 use crate::queue::script::check;
 
@@ -214,7 +214,7 @@ fn consumers_whose_tenant_has_no_room_wait_and_those_without_acks_do_not() {
     );
 }
 
-// rabbitmq: what a cancelled consumer holds counts for one that comes with its tag
+// rabbitmq: a cancelled consumer's unacked deliveries count for a new consumer with the same tag
 #[test]
 fn a_consumer_that_comes_again_has_what_it_left() {
     check(

@@ -1,4 +1,4 @@
-//! Dead letters that are kept until their targets have confirmed.
+//! At-least-once dead-lettering: dead letters are kept until their targets have confirmed.
 
 use crate::queue::script::check;
 

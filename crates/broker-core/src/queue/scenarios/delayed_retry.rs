@@ -1,4 +1,4 @@
-//! Returns that are held back.
+//! Delayed retry: returned messages become ready only after a delay.
 
 use crate::queue::script::check;
 

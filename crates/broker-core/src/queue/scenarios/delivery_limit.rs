@@ -1,4 +1,4 @@
-//! Counting of returns, and the return that was one too many.
+//! How returns are counted, and what happens when they exceed the delivery limit.
 
 use crate::queue::script::check;
 

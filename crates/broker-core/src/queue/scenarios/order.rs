@@ -1,4 +1,4 @@
-//! In which order messages go out, and where returned ones go.
+//! Delivery order, and the position of requeued messages.
 
 use crate::queue::script::check;
 

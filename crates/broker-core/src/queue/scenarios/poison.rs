@@ -1,4 +1,4 @@
-//! Messages that one consumer gives back again and again.
+//! Poison-loop detection: one consumer returns the same message repeatedly.
 
 use crate::queue::script::check;
 

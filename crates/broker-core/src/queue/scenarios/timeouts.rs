@@ -1,4 +1,4 @@
-//! Deliveries that are not settled in time.
+//! Consumer timeouts: deliveries that are not settled in time.
 
 use crate::queue::script::check;
 
@@ -171,7 +171,7 @@ fn one_call_takes_back_a_bounded_number_of_late_deliveries() {
         calls += 1;
     }
     assert_eq!((calls, queue.counts().ready), (3, 10_000));
-    // The channel is told once, however many calls it takes.
+    // The timeout is reported once, however many calls it takes.
     let told = out
         .iter()
         .filter(|effect| matches!(effect, Effect::TimedOut(_)));

@@ -1,4 +1,4 @@
-//! A run of consecutive places, in full or as its survivors.
+//! One chunk of the table: a range of consecutive positions in dense, sparse or packed form.
 
 use std::borrow::Cow;
 
@@ -17,17 +17,18 @@ pub(super) struct Cell<C> {
 
 #[derive(Debug)]
 enum Cells<C: Handle> {
-    /// The slot is the index. Ids stay when their messages go, so ids can be searched for.
+    /// Indexed by slot. A cell keeps its id after its message is removed, so binary search by id
+    /// still works.
     Dense(Vec<Cell<C>>),
-    /// Survivors, and the slot of each.
+    /// Only the remaining messages, and the slot of each.
     Packed(Vec<Cell<C>>, [u8; PACK_BELOW as usize]),
-    /// All of them, put down until the first one is needed.
+    /// A full chunk in compact form. It is unpacked when one of its messages changes or is removed.
     Resting(Resting<C>),
 }
 
 #[derive(Debug)]
 pub(super) struct Chunk<C: Handle> {
-    /// All its places divided by the length of a chunk.
+    /// Any of the chunk's positions divided by `CHUNK_LEN`.
     pub(super) number: u64,
     pub(super) first_id: EntryId,
     pub(super) live: u16,
@@ -44,7 +45,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// A full chunk whose messages are put down.
+    /// Creates a full chunk in packed form.
     pub(super) fn at_rest(number: u64, first_id: EntryId, resting: Resting<C>) -> Self {
         Self {
             number,
@@ -54,7 +55,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// An emptied chunk begins anew, with the memory it has.
+    /// Reuses an empty chunk, and its allocation, for a new range of positions.
     pub(super) fn renew(&mut self, number: u64, first_id: EntryId) {
         (self.number, self.first_id, self.live) = (number, first_id, 0);
         match &mut self.cells {
@@ -63,7 +64,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// Takes the next slots, for messages with ids one after the other. Only a chunk that was never packed gets any.
+    /// Appends messages with consecutive ids. Does nothing unless the chunk is dense.
     #[inline(always)]
     pub(super) fn extend(&mut self, first_id: EntryId, messages: impl Iterator<Item = Message<C>>) {
         let Cells::Dense(cells) = &mut self.cells else {
@@ -79,7 +80,8 @@ impl<C: Handle> Chunk<C> {
         self.live += (cells.len() - before) as u16;
     }
 
-    /// The index of a slot among the cells; in a dense chunk its message may be gone.
+    /// Returns the cell index of a slot. In a dense chunk, that cell's message may have been
+    /// removed.
     #[inline]
     pub(super) fn cell_index(&self, slot: u8) -> Option<usize> {
         match &self.cells {
@@ -95,8 +97,8 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// The index of this slot among the cells, if it has this id; whether its message is there.
-    /// Packed chunks are not guessed at.
+    /// Checks whether this slot has this id. If so, returns the cell index and whether the message
+    /// is live. Always returns `None` for a sparse chunk.
     #[inline]
     pub(super) fn guess(&self, slot: u8, id: EntryId) -> Option<(usize, bool)> {
         let index = usize::from(slot);
@@ -110,7 +112,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// The index and the slot of a live message.
+    /// Returns the cell index and the slot of a live message.
     pub(super) fn find(&self, id: EntryId) -> Option<(usize, u8)> {
         match &self.cells {
             Cells::Dense(cells) => {
@@ -140,7 +142,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// Gives a message another handle and answers the one that it had.
+    /// Replaces a message's handle and returns the old one.
     pub(super) fn replace_content(&mut self, index: usize, content: C) -> Option<C> {
         if let Cells::Resting(cells) = &mut self.cells
             && let Some(rest) = content.at_rest()
@@ -151,7 +153,7 @@ impl<C: Handle> Chunk<C> {
         Some(std::mem::replace(&mut message.content, content))
     }
 
-    /// Messages that wait are put down, if all are there and alike.
+    /// Packs the chunk if all its messages are present and can be packed together.
     pub(super) fn rest(&mut self) {
         if let Cells::Dense(cells) = &self.cells
             && let Some(resting) = Resting::of(cells)
@@ -160,7 +162,7 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// Messages that were put down are taken up: one of them is about to change or to leave.
+    /// Unpacks a packed chunk, because one of its messages is about to change or be removed.
     #[inline]
     fn wake(&mut self) {
         if matches!(self.cells, Cells::Resting(_)) {
@@ -176,7 +178,8 @@ impl<C: Handle> Chunk<C> {
         }
     }
 
-    /// The cells from this index on. Whoever takes messages out of them counts them off, and packs a packed chunk again.
+    /// Returns the cells from this index on. A caller that removes messages must update `live`, and
+    /// compact a sparse chunk again.
     #[inline(always)]
     pub(super) fn cells_from(&mut self, index: usize) -> &mut [Cell<C>] {
         self.wake();
@@ -192,7 +195,7 @@ impl<C: Handle> Chunk<C> {
         Some((cell.id, cell.message.as_mut()?))
     }
 
-    /// Keeps the survivors only, which must be fewer than [`PACK_BELOW`].
+    /// Converts the chunk to sparse form. It must have fewer than [`COMPACT_BELOW`] live messages.
     pub(super) fn pack(&mut self) {
         let (cells, known) = match &mut self.cells {
             Cells::Dense(cells) => (cells, None),
@@ -205,13 +208,14 @@ impl<C: Handle> Chunk<C> {
             *slot = known.map_or(index as u8, |known| known[index]);
         }
         cells.retain(|cell| cell.message.is_some());
-        // Shrunk in place, the survivors would keep the large block from being used again as one.
+        // Copy to a new allocation. Shrinking in place would keep the large block from being reused
+        // whole.
         let mut survivors = Vec::with_capacity(cells.len());
         survivors.append(cells);
         self.cells = Cells::Packed(survivors, slots);
     }
 
-    /// Whether it has room for so many messages at most.
+    /// Returns whether the chunk is dense and its capacity is at most this many messages.
     pub(super) fn is_small(&self, capacity: usize) -> bool {
         matches!(&self.cells, Cells::Dense(cells) if cells.capacity() <= capacity)
     }
@@ -220,7 +224,7 @@ impl<C: Handle> Chunk<C> {
         (0..self.cells_len()).filter_map(|index| self.at(index))
     }
 
-    /// Live messages by slot.
+    /// Returns the live messages with their slots, in order.
     pub(super) fn iter_slots(&self) -> impl Iterator<Item = (u8, Cow<'_, Message<C>>)> {
         (0..self.cells_len()).filter_map(|index| {
             let (_, message) = self.at(index)?;

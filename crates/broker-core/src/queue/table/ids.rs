@@ -1,24 +1,23 @@
-//! The ids of a full chunk, by slot. Messages that were published together have ids one after the other, so only the
-//! first of each such row is kept.
-//!
-//! Knows nothing of the messages.
+//! The ids of a full chunk, run-length encoded. Messages that were published together have
+//! consecutive ids, so only the first id of each run is stored.
 
 use super::super::entry::EntryId;
 use super::CHUNK_LEN;
 
 const _: () = assert!(CHUNK_LEN == u128::BITS as u64);
 
-/// From 8 bytes for all of them to 8 bytes each.
+/// Maps slots to ids. The ids take between 8 bytes per chunk (one run) and 8 bytes per message.
 #[derive(Debug)]
 pub(super) struct Ids {
-    /// The first id of each row.
+    /// The first id of each run.
     firsts: Box<[EntryId]>,
-    /// A bit for each slot at which a row begins. As octets, since a `u128` would have every chunk aligned to 16.
+    /// One bit per slot, set where a run starts. Stored as bytes, because a `u128` would raise the
+    /// alignment of every chunk to 16.
     begins: [u8; 16],
 }
 
 impl Ids {
-    /// Of as many increasing ids as make a chunk.
+    /// Encodes exactly `CHUNK_LEN` increasing ids.
     pub(super) fn of(ids: impl Iterator<Item = EntryId>) -> Self {
         let (mut firsts, mut begins, mut next) = (Vec::new(), 0u128, None);
         for (slot, id) in ids.enumerate() {
@@ -35,7 +34,7 @@ impl Ids {
     }
 
     pub(super) fn at(&self, slot: usize) -> Option<EntryId> {
-        // The slot's own bit comes to lie at the top, with those of the slots before it below.
+        // Shift this slot's bit to the top, so that only it and the bits of earlier slots remain.
         let up_to_slot = u128::from_le_bytes(self.begins) << 127usize.checked_sub(slot)?;
         let row = (up_to_slot.count_ones() as usize).checked_sub(1)?;
         let in_row = u64::from(up_to_slot.leading_zeros());
@@ -53,7 +52,7 @@ impl Ids {
         (self.at(slot) == Some(id)).then_some(slot)
     }
 
-    /// All of them, by slot.
+    /// Returns all ids in slot order.
     pub(super) fn iter(&self) -> impl Iterator<Item = EntryId> {
         let begins = u128::from_le_bytes(self.begins);
         let (mut firsts, mut id) = (self.firsts.iter(), EntryId::default());

@@ -1,5 +1,5 @@
-//! A full chunk of messages that wait and that nothing has happened to: what they share is kept once,
-//! and each keeps only its size and its handle put down.
+//! The packed form of a full chunk of ready messages that were never delivered. Shared attributes
+//! are stored once, and each message keeps only its size and its packed handle.
 
 use std::borrow::Cow;
 
@@ -24,12 +24,13 @@ pub(super) struct Resting<C: Handle> {
     ids: Ids,
     level: u8,
     persistent: bool,
-    /// When each of them expires, if any does.
+    /// The expiry time of each message. `None` if no message expires.
     expire_at: Option<Box<[Option<Timestamp>]>>,
 }
 
 impl<C: Handle> Resting<C> {
-    /// Puts a chunk's messages down; none when one of them is gone, or not like the first.
+    /// Packs a chunk's cells. Returns `None` if a message is missing, was delivered, differs from
+    /// the first in level or persistence, or has a handle that cannot be packed.
     pub(super) fn of(cells: &[Cell<C>]) -> Option<Self> {
         let first = cells.first()?.message.as_ref()?;
         let mut resting = Vec::with_capacity(cells.len());
@@ -60,7 +61,8 @@ impl<C: Handle> Resting<C> {
         })
     }
 
-    /// Messages that were put down before they came, all of one level and persistent or none.
+    /// Builds the packed form from handles that are already packed. All messages have the given
+    /// level and persistence.
     pub(super) fn alike(
         level: u8,
         persistent: bool,
@@ -80,7 +82,7 @@ impl<C: Handle> Resting<C> {
         }
     }
 
-    /// Messages and bytes, of all.
+    /// Returns the number of messages and their total bytes.
     pub(super) fn amount(&self) -> Amount {
         Amount {
             messages: self.cells.len() as u64,
@@ -92,7 +94,7 @@ impl<C: Handle> Resting<C> {
         self.ids.at(self.cells.len().checked_sub(1)?)
     }
 
-    /// Takes all messages up again.
+    /// Unpacks all messages.
     pub(super) fn into_cells(self) -> Vec<Cell<C>> {
         let cells = self.ids.iter().enumerate().map(|(slot, id)| Cell {
             id,
@@ -126,7 +128,7 @@ impl<C: Handle> Resting<C> {
         Some(message)
     }
 
-    /// Replaces what a handle was put down to, and answers that.
+    /// Replaces a packed handle and returns the old one.
     pub(super) fn replace(&mut self, slot: usize, handle: C::AtRest) -> Option<C::AtRest> {
         let rest = self.cells.get_mut(slot)?;
         Some(std::mem::replace(&mut rest.handle, handle))

@@ -1,20 +1,20 @@
-//! Neighbours in a table, one after the other: messages are handed out and acked in their order, mostly, and the way to
-//! the first of them leads to the others too.
+//! A cursor over adjacent messages in the table. Messages are mostly delivered and acked in order,
+//! so one lookup can serve many of them.
 //!
-//! Counts what is taken out; the table does the rest when the stretch ends.
+//! The cursor only counts what it removes. The table updates its own state when the cursor is done.
 
 use super::super::counts::Amount;
 use super::super::entry::EntryId;
 use super::super::message::Message;
 use super::chunk::Cell;
 
-/// Ends with its chunk, or at a message that is gone.
+/// A cursor that ends at the end of its chunk, or at the first message that has been removed.
 pub(in crate::queue) struct Stretch<'a, C> {
     cells: &'a mut [Cell<C>],
-    /// The cell that is next.
+    /// The index of the next cell.
     pub(super) at: usize,
     pub(super) taken: u16,
-    /// Those of the taken ones that their publishers wanted kept.
+    /// Totals of the removed messages that were persistent.
     pub(super) taken_persistent: Amount,
 }
 
@@ -29,20 +29,20 @@ impl<'a, C> Stretch<'a, C> {
         }
     }
 
-    /// The message that is next.
+    /// Returns the next message without advancing.
     #[inline(always)]
     pub(in crate::queue) fn peek(&mut self) -> Option<(EntryId, &mut Message<C>)> {
         let cell = self.cells.get_mut(self.at)?;
         Some((cell.id, cell.message.as_mut()?))
     }
 
-    /// It stays in the table.
+    /// Advances past the next message, which stays in the table.
     #[inline(always)]
     pub(in crate::queue) fn pass(&mut self) {
         self.at += 1;
     }
 
-    /// It leaves the table.
+    /// Removes the next message from the table and advances.
     #[inline(always)]
     pub(in crate::queue) fn take(&mut self) -> Option<(EntryId, Message<C>)> {
         let cell = self.cells.get_mut(self.at)?;

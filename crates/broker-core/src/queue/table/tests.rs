@@ -1,4 +1,4 @@
-//! Places, ids, and that memory follows what is live.
+//! Tests lookups by position and by id, and that memory use is proportional to the live messages.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn message(content: u64) -> Message<u64> {
 
 fn filled(n: u64) -> (Table<u64>, Vec<Place>) {
     let mut table = Table::new();
-    // Ids with gaps, as the log gives them.
+    // The ids have gaps, like those from the log.
     let places = (0..n)
         .map(|i| push(&mut table, EntryId(i * 3 + 1), message(i)))
         .collect();
