@@ -1,5 +1,8 @@
-//! What people type from memory, brought into the one grammar: the names that other tools have,
-//! their verbs, and words in the other order.
+//! Selects the command line grammar and rewrites alternative spellings.
+//!
+//! The program also runs under the names of RabbitMQ's tools, and accepts their commands.
+//! `parse_invocation` picks the grammar from the program name and the verb (the command word), and
+//! normalizes `KIND VERB` to `VERB KIND`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,20 +12,20 @@ use clap::ValueEnum;
 use crate::object_kinds::Kind;
 use crate::rabbitmqctl;
 
-/// What is asked for, in one of two grammars.
+/// A command line and the grammar that parses it. The first word is the program's name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Invocation {
-    /// Ours; the first word is the program's name.
+    /// The grammar of `sluicectl`.
     Native(Vec<String>),
-    /// The verbs of `rabbitmqctl` and `rabbitmq-diagnostics`.
+    /// The grammar of `rabbitmqctl` and `rabbitmq-diagnostics`.
     Classic(Vec<String>),
-    /// The command line of `rabbitmqadmin`.
+    /// The grammar of `rabbitmqadmin`.
     Admin(Vec<String>),
-    /// Those of `rabbitmq-plugins`.
+    /// The grammar of `rabbitmq-plugins`.
     Plugins(Vec<String>),
 }
 
-/// The tools that this program answers for.
+/// The tool that the program was invoked as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tool {
     Sluicectl,
@@ -66,7 +69,7 @@ pub(crate) fn invocation(arguments: impl Iterator<Item = OsString>) -> Invocatio
     Invocation::Native(verb_first(words))
 }
 
-/// Whether the verb is one of `rabbitmqctl`'s that is not ours.
+/// Returns whether the verb exists in `rabbitmqctl` but not in `sluicectl`.
 fn is_classic(words: &[String]) -> bool {
     // `help VERB` belongs to whichever grammar has the verb.
     let verb = verb_at(words).and_then(|at| match words.get(at)?.as_str() {
@@ -76,7 +79,7 @@ fn is_classic(words: &[String]) -> bool {
     verb.is_some_and(|verb| rabbitmqctl::knows(verb))
 }
 
-/// Options that take a value, for finding the verb behind them.
+/// Options that take a value, which must be skipped when looking for the verb.
 const WITH_VALUE: [&str; 26] = [
     "--context",
     "--url",
@@ -106,7 +109,7 @@ const WITH_VALUE: [&str; 26] = [
     "--erlang-cookie",
 ];
 
-/// Where the verb is: the first word that is no option and no option's value.
+/// Returns the index of the verb: the first word that is neither an option nor an option's value.
 pub(crate) fn verb_at(words: &[String]) -> Option<usize> {
     let mut at = 1;
     while let Some(word) = words.get(at) {
@@ -122,7 +125,8 @@ pub(crate) fn verb_at(words: &[String]) -> Option<usize> {
     None
 }
 
-/// The older tool of this name has `name=orders` where the newer one has `--name orders`.
+/// Converts an argument of `rabbitmqadmin` version 1, `name=orders`, to the form of version 2,
+/// `--name orders`.
 fn named_value(word: String) -> Vec<String> {
     let is_name = |name: &str| {
         let letters = |c: char| c.is_ascii_lowercase() || matches!(c, '_' | '-');
@@ -175,8 +179,8 @@ pub(crate) fn declares_user(words: &[String]) -> bool {
     has("declare") && (has("user") || has("users"))
 }
 
-/// Puts the verb before the kind: `queues list` becomes `list queues`; and drops a kind that a
-/// verb of ours implies: `purge queue --name x`.
+/// Moves the verb before the object kind, so `queues list` becomes `list queues`. Drops a kind that
+/// the verb implies, as in `purge queue --name x`.
 fn verb_first(mut words: Vec<String>) -> Vec<String> {
     let Some(at) = verb_at(&words) else {
         return words;

@@ -1,4 +1,6 @@
-//! The grammar of the command line: a verb, what it is about, and options that all verbs share.
+//! The command line grammar of `sluicectl`: its commands and global options.
+//!
+//! In this crate, doc comments on clap arguments and subcommands are the help text.
 
 use std::path::PathBuf;
 
@@ -89,7 +91,7 @@ pub(crate) struct Shared {
     pub(crate) table_style: Option<TableStyle>,
 }
 
-/// One verb.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Show an overview of the broker.
@@ -172,7 +174,7 @@ pub(crate) enum Command {
     ManPages(man_pages::ManPages),
 }
 
-/// The name of an object: bare, or as `--name`.
+/// The name of an object, given as a positional argument or with `--name`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Named {
     /// Name of the object.
@@ -194,7 +196,7 @@ impl Named {
     }
 }
 
-/// Arguments of a declaration.
+/// The optional arguments (`x-` arguments) of a declaration.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct DeclaredArguments {
     /// Optional argument (repeatable). The value is parsed as JSON, or else used as a string.
@@ -219,7 +221,7 @@ impl DeclaredArguments {
     }
 }
 
-/// A JSON object that a person typed.
+/// Parses a JSON object from the command line.
 pub(crate) fn json_object(text: &str) -> Result<Map<String, Value>> {
     let wrong = |why: String| Failure::usage(format!("'{text}' is not a JSON object")).why(why);
     match serde_json::from_str(text) {
@@ -229,7 +231,7 @@ pub(crate) fn json_object(text: &str) -> Result<Map<String, Value>> {
     }
 }
 
-/// `key=value`, the value as JSON or else as text.
+/// Parses `key=value`. The value is parsed as JSON, or else used as a string.
 pub(crate) fn key_value(pair: &str) -> Result<(String, Value)> {
     let Some((key, value)) = pair.split_once('=') else {
         let what = format!("invalid argument '{pair}'");
@@ -247,7 +249,7 @@ mod tests {
 
     use super::*;
 
-    /// An argument of a command that shares its id with a shared option would set both.
+    /// Asserts that no argument has the id of a global option, because one value would set both.
     fn check(command: &Grammar, shared: &HashSet<String>) {
         for argument in command.get_arguments() {
             let id = argument.get_id().as_str();

@@ -1,4 +1,5 @@
-//! What every command is given: the broker to talk to, the virtual host, and a way to answer.
+//! The context in which every command runs: the HTTP client, the virtual host and the output
+//! format.
 
 use std::cell::OnceCell;
 use std::path::Path;
@@ -13,18 +14,17 @@ use crate::failure::{Failure, Result, USAGE};
 use crate::output::{self, Column, Format};
 use crate::terminal::{print, print_data, print_error};
 
-/// Longest time for a request when nobody says.
+/// The default request timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer timeouts, including `infinity`, are shortened to this: one year.
 const TIMEOUT_SECONDS_MAX: f64 = 365.0 * 86_400.0;
-/// The virtual host when nobody says.
 const VHOST_DEFAULT: &str = "/";
 /// The broker's port when only a host is given.
 const PORT_DEFAULT: u16 = 15672;
-/// Where health is told without a login when nobody says: the port of the metrics.
+/// The default URL for health probes that need no login: the metrics listener.
 const HEALTH_URL_DEFAULT: &str = "http://127.0.0.1:15692";
 
-/// A command's surroundings.
+/// The global options, the selected saved context, and a lazily created HTTP client.
 pub(crate) struct Shell {
     shared: Shared,
     context: Context,
@@ -37,8 +37,8 @@ pub(crate) fn environment(key: &str) -> Option<String> {
 }
 
 impl Shell {
-    /// Options win over the environment, that over the context, that over a container's first user
-    /// and the defaults.
+    /// Validates the options and loads the saved context. For each setting the precedence is:
+    /// option, environment, saved context, a container's default user, built-in default.
     pub(crate) fn new(shared: Shared) -> Result<Self> {
         if shared
             .timeout
@@ -72,14 +72,14 @@ impl Shell {
         Ok(self.client.get_or_init(|| client))
     }
 
-    /// A client whose answers may last for ever.
+    /// Returns a client without a timeout, for streams and downloads.
     pub(crate) fn endless_client(&self) -> Result<Client> {
         let mut options = self.client_options()?;
         options.timeout = None;
         self.api_client(options)
     }
 
-    /// A client for what needs no login: the health of a node.
+    /// Returns a client for the health probes, which need no login.
     pub(crate) fn health_client(&self) -> Result<Client> {
         let url = environment("SLUICECTL_HEALTH_URL");
         self.new_client(ClientOptions {
@@ -181,7 +181,7 @@ impl Shell {
         })
     }
 
-    /// The virtual host that was named, if one was.
+    /// Returns the virtual host of `--vhost` or the saved context, if there is one.
     pub(crate) fn vhost_named(&self) -> Option<&str> {
         let named = self.shared.vhost.as_deref();
         named.or(self.context.vhost.as_deref())
@@ -203,7 +203,7 @@ impl Shell {
         self.shared.quiet
     }
 
-    /// The columns asked for, else these.
+    /// Returns the columns of `--columns`, or else `usual`.
     pub(crate) fn columns(&self, usual: &[(&str, &str)]) -> Vec<Column> {
         if self.has_columns() {
             let fields = self.shared.columns.iter();
@@ -219,7 +219,7 @@ impl Shell {
         !self.shared.columns.is_empty()
     }
 
-    /// Writes rows as asked.
+    /// Prints rows in the selected format. `name` is the field that identifies a row.
     pub(crate) fn rows(&self, rows: &[Value], usual: &[(&str, &str)], name: &str) -> Result<()> {
         let columns = self.columns(usual);
         let format = self.format();
@@ -235,7 +235,7 @@ impl Shell {
         Ok(())
     }
 
-    /// Writes one object as asked.
+    /// Prints one object in the selected format.
     pub(crate) fn object(&self, object: &Value) -> Result<()> {
         self.print_formatted(&output::object(object, self.format())?);
         Ok(())
@@ -248,7 +248,7 @@ impl Shell {
         }
     }
 
-    /// Writes an object for programs, and this text for people.
+    /// Prints `text` if the format is `table`, and otherwise `object` in the selected format.
     pub(crate) fn answer(&self, object: &Value, text: impl FnOnce() -> String) -> Result<()> {
         match self.format() {
             Format::Table => {
@@ -259,7 +259,7 @@ impl Shell {
         }
     }
 
-    /// Tells what was done; for people only.
+    /// Prints a status message to standard error, unless `--quiet` is set.
     pub(crate) fn say(&self, what: impl AsRef<str>) {
         if !self.quiet() {
             print_error(what.as_ref());
@@ -267,8 +267,8 @@ impl Shell {
     }
 }
 
-/// What a container was told of its first user, itself or in a file: who operates the broker from
-/// inside of the container is that user.
+/// Reads a variable for the container's default user, or the file that its `_FILE` variant names.
+/// Commands that run inside the container log in as that user.
 fn of_the_first_user(key: &str) -> Option<String> {
     let in_file = || {
         let text = std::fs::read_to_string(environment(&format!("{key}_FILE"))?).ok()?;
@@ -277,14 +277,14 @@ fn of_the_first_user(key: &str) -> Option<String> {
     environment(key).or_else(in_file)
 }
 
-/// Where systems keep the certificates that they trust.
+/// The usual locations of the system's CA bundle.
 const TRUSTED: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
 ];
 
-/// The certificates that this system trusts; `SSL_CERT_FILE` names others.
+/// Returns the system's CA certificates. `SSL_CERT_FILE` overrides their location.
 fn of_the_system() -> Vec<u8> {
     let named = environment("SSL_CERT_FILE");
     let mut files = named.iter().map(String::as_str).chain(TRUSTED);

@@ -1,4 +1,4 @@
-//! The commands, one group a file.
+//! The native commands of `sluicectl`, with one module per command or group of commands.
 
 pub(crate) mod backup;
 pub(crate) mod bind;
@@ -34,10 +34,10 @@ use crate::arguments::{Arguments, Command};
 use crate::command_context::Shell;
 use crate::failure::Result;
 
-/// Runs a command of our own grammar.
+/// Runs a native command.
 pub(crate) fn execute(arguments: Arguments) -> Result<()> {
     let Arguments { shared, command } = arguments;
-    // Needs no broker and no file of contexts.
+    // These commands need neither a broker nor the contexts file.
     match &command {
         Command::Completions(completions) => return completions.run(),
         Command::ManPages(pages) => return pages.run(),
@@ -89,7 +89,7 @@ pub(crate) fn parse(words: Vec<String>) -> Arguments {
             true => crate::failure::USAGE,
             false => 0,
         };
-        // What cannot be printed has no reader.
+        // If printing fails, there is nowhere to report it.
         let _ = error.print();
         std::process::exit(code.into())
     })

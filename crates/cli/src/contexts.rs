@@ -1,6 +1,6 @@
-//! The brokers that a person works with, kept in a file of their own under names.
+//! Saved contexts: named connection settings, stored in a file of the user.
 //!
-//! Passwords lie in it, so only its owner may read it.
+//! The file contains passwords, so only its owner may read it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::{DATA, Failure, Result, SOFTWARE};
 
-/// Where the broker is when nobody says.
+/// The default URL of the HTTP API.
 pub(crate) const URL_DEFAULT: &str = "http://127.0.0.1:15672";
-/// Who asks when nobody says.
+/// The default user name, and also the default password.
 pub(crate) const USER_DEFAULT: &str = "guest";
 
-/// One broker.
+/// The connection settings for one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Context {
@@ -27,19 +27,19 @@ pub(crate) struct Context {
     pub(crate) password: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) vhost: Option<String>,
-    /// File of certificates that vouch for the broker.
+    /// The file of CA certificates that verify the broker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ca: Option<PathBuf>,
 }
 
-/// All of them.
+/// The contents of the contexts file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Contexts {
-    /// The one in use.
+    /// The name of the current context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<String>,
-    /// The one in use before.
+    /// The name of the previous context, for `context use -`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<String>,
     #[serde(default)]
@@ -47,7 +47,7 @@ pub(crate) struct Contexts {
 }
 
 impl Contexts {
-    /// Reads the file; none is an empty one.
+    /// Reads the file. A missing file counts as empty.
     pub(crate) fn load() -> Result<Self> {
         // Services and monitoring agents often run without `HOME`.
         let Ok(path) = path() else {
@@ -72,7 +72,7 @@ impl Contexts {
         })
     }
 
-    /// Writes the file whole: a reader sees the old one or the new one.
+    /// Replaces the file atomically, so a reader sees either the old or the new contents.
     pub(crate) fn save(&self) -> Result<()> {
         let path = path()?;
         let cannot = |error: std::io::Error| {
@@ -97,7 +97,7 @@ impl Contexts {
         self.contexts.get(name).ok_or_else(|| self.no_such(name))
     }
 
-    /// Takes another one into use; `-` is the one before.
+    /// Makes a context current and returns its name. `-` selects the previous one.
     pub(crate) fn switch(&mut self, name: &str) -> Result<String> {
         let name = match name {
             "-" => self.previous.clone().ok_or_else(|| {
@@ -138,7 +138,8 @@ impl Contexts {
     }
 }
 
-/// `SLUICECTL_CONFIG`, else a file in the user's own folder of configurations.
+/// Returns the file's path: `SLUICECTL_CONFIG`, or else a file in the user's configuration
+/// directory.
 fn path() -> Result<PathBuf> {
     let from = |key: &str| std::env::var_os(key).filter(|value| !value.is_empty());
     if let Some(path) = from("SLUICECTL_CONFIG") {

@@ -1,6 +1,6 @@
-//! Failures as a person reads them: what went wrong, why, and what to do next.
+//! The error type of commands, which prints what went wrong, why, and what to do next.
 //!
-//! Exit codes are those of `sysexits`, which RabbitMQ's tools use and scripts rely on.
+//! Exit codes follow `sysexits`, because RabbitMQ's tools do and scripts rely on them.
 
 use std::fmt;
 
@@ -8,22 +8,22 @@ use management_api::ClientError;
 
 use crate::output::escape;
 
-/// The command line cannot be used.
+/// The command line is invalid.
 pub(crate) const USAGE: u8 = 64;
-/// What was named is not there, or what was given is wrong.
+/// An object does not exist, or the input is invalid.
 pub(crate) const DATA: u8 = 65;
 /// No such user.
 pub(crate) const NO_USER: u8 = 67;
-/// The broker does not answer, or a check failed.
+/// The broker is unreachable, or a check failed.
 pub(crate) const UNAVAILABLE: u8 = 69;
-/// Everything else.
+/// Any other error.
 pub(crate) const SOFTWARE: u8 = 70;
-/// It took too long.
+/// A timeout expired.
 pub(crate) const TEMPORARY: u8 = 75;
 
 pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
 
-/// Why a command did not do what it was asked to.
+/// A failed command, with its message and exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     what: String,
@@ -31,7 +31,7 @@ pub(crate) struct Failure {
     why: Vec<String>,
     next: Option<String>,
     pub(crate) code: u8,
-    /// The broker found what it was given invalid.
+    /// Whether the broker rejected the request as invalid (HTTP 400 or 412).
     pub(crate) is_refusal: bool,
 }
 
@@ -61,13 +61,13 @@ impl Failure {
         self
     }
 
-    /// The command, or the deed, that helps.
+    /// Sets the command or action that the user should try next.
     pub(crate) fn next(mut self, next: impl Into<String>) -> Self {
         self.next = Some(next.into());
         self
     }
 
-    /// Says before what happened what was tried.
+    /// Makes "failed to `deed`" the headline, and turns the previous headline into the cause.
     pub(crate) fn while_doing(mut self, deed: &str) -> Self {
         let what = std::mem::replace(&mut self.what, format!("failed to {deed}"));
         self.why = vec![match self.why.is_empty() {
@@ -121,7 +121,7 @@ impl From<ClientError> for Failure {
 }
 
 fn refused(status: u16, reason: String) -> Failure {
-    // RabbitMQ's validation errors have line breaks of their own, which would be shown escaped.
+    // RabbitMQ's validation errors contain line breaks, which would be printed escaped.
     let reason = reason
         .trim_end()
         .replace("Validation failed\n\n", "Validation failed: ");

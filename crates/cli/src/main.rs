@@ -1,8 +1,11 @@
-//! The program `sluicectl`: operates a broker over its HTTP API.
+//! `sluicectl`, the command line tool that manages a broker through its HTTP API.
 //!
-//! It speaks HTTP as anybody could; must not know the broker's crates, but for `settings`, which
-//! judges policy files where no broker is. One file holds one group of commands; `arguments` is the
-//! grammar, `aliases` what people type from memory.
+//! It uses only the public HTTP API and must not depend on the broker's crates. The exception is
+//! `settings`, which validates policy files without a broker.
+//!
+//! `aliases` selects the grammar. `arguments` defines the native one and `commands` implements it,
+//! with one module per group of commands. `rabbitmqctl` and `rabbitmqadmin` emulate RabbitMQ's
+//! tools.
 
 mod aliases;
 mod arguments;

@@ -1,5 +1,4 @@
-//! The kinds of objects that can be listed: where each is in the API, and what of it people want
-//! to see.
+//! The kinds of object that can be listed, with their API paths and default table columns.
 
 use clap::ValueEnum;
 use management_api::api_path;
@@ -72,11 +71,11 @@ pub(crate) enum Kind {
     AuthAttempts,
 }
 
-/// Heads and fields of a table.
+/// The columns of a table, as pairs of header and field.
 pub(crate) type Columns = &'static [(&'static str, &'static str)];
 
 impl Kind {
-    /// Where the list is, in one virtual host or in all.
+    /// Returns the API path of the list, for one virtual host or for all.
     pub(crate) fn path(self, vhost: Option<&str>, node: &str) -> String {
         let within = |kind: &str| api_path([kind].into_iter().chain(vhost));
         match (self, vhost) {
@@ -110,7 +109,7 @@ impl Kind {
         }
     }
 
-    /// Where one object of the kind is; `None` for kinds whose objects have no name of their own.
+    /// Returns the API path of one object; `None` for kinds whose objects have no name.
     pub(crate) fn path_of(self, vhost: &str, name: &str) -> Option<String> {
         Some(match self {
             Self::Queues => api_path(["queues", vhost, name]),
@@ -137,7 +136,7 @@ impl Kind {
         })
     }
 
-    /// Whether its list can be had by pages.
+    /// Returns whether the API can paginate the list.
     pub(crate) fn is_paged(self) -> bool {
         matches!(
             self,
@@ -145,7 +144,7 @@ impl Kind {
         )
     }
 
-    /// The field that tells its objects apart.
+    /// Returns the field that identifies an object.
     pub(crate) fn name_field(self) -> &'static str {
         match self {
             Self::Bindings => "properties_key",
@@ -158,7 +157,7 @@ impl Kind {
         }
     }
 
-    /// What a table shows of it.
+    /// Returns the default table columns.
     pub(crate) fn columns(self) -> Columns {
         match self {
             Self::Queues => &[
@@ -290,7 +289,7 @@ impl Kind {
     }
 }
 
-/// The name of an exchange as paths have it: the default one has none of its own.
+/// Returns an exchange's name for API paths, in which the default exchange is `amq.default`.
 pub(crate) fn exchange_in_path(name: &str) -> &str {
     match name {
         "" => "amq.default",

@@ -1,6 +1,6 @@
-//! Rows and objects as text: a table for people, the other formats for programs.
+//! Formats rows and objects as a table, JSON, YAML, CSV or a list of names.
 //!
-//! Works on JSON as the API writes it, so a column is any field by its dotted name.
+//! The input is the API's JSON, so a column can show any field, selected by its dotted path.
 
 mod borders;
 pub(crate) mod csv;
@@ -34,7 +34,7 @@ pub(crate) enum Format {
     Name,
 }
 
-/// A column: its head, and the field it shows.
+/// A column's header and the field that it shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Column {
     pub(crate) head: String,
@@ -49,13 +49,14 @@ impl Column {
         }
     }
 
-    /// A column that a person named by its field.
+    /// Creates a column whose header is the field's name in upper case.
     pub(crate) fn of_field(field: &str) -> Self {
         Self::new(&field.to_uppercase(), field)
     }
 }
 
-/// Writes rows; `name` is the field that tells them apart.
+/// Formats rows. `name` is the field that identifies a row. If `chosen` is set, JSON and YAML also
+/// contain only `columns`.
 pub(crate) fn rows(
     rows: &[Value],
     columns: &[Column],
@@ -82,7 +83,7 @@ pub(crate) fn table_of(rows: &[Value], columns: &[Column]) -> Table {
     table
 }
 
-/// Writes one object: a line for each field, or as a program reads it.
+/// Formats one object. The table format has one line per field.
 pub(crate) fn object(object: &Value, format: Format) -> Result<String> {
     match format {
         Format::Json | Format::Yaml => structured(object, format),
@@ -148,7 +149,7 @@ fn csv_rows(rows: &[Value], columns: &[Column]) -> String {
     text
 }
 
-/// A field by its dotted name; a name with dots in it is found too.
+/// Looks up a field by its dotted path. A top-level key that itself contains dots is also found.
 pub(crate) fn at<'a>(row: &'a Value, field: &str) -> Option<&'a Value> {
     if let Some(value) = row.get(field) {
         return Some(value);
@@ -189,7 +190,7 @@ pub(crate) fn unescaped(value: Option<&Value>) -> String {
     }
 }
 
-/// Bytes in the unit that a person reads best.
+/// Formats a size in the largest binary unit that fits.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut scaled = count as f64;
@@ -204,7 +205,7 @@ pub(crate) fn bytes(count: u64) -> String {
     }
 }
 
-/// A duration in its two largest units.
+/// Formats a duration in its two largest units.
 pub(crate) fn duration_ms(ms: u64) -> String {
     let seconds = ms / 1000;
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);

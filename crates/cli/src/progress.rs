@@ -1,10 +1,10 @@
-//! How far long work is, on the standard error stream of a terminal; silent anywhere else.
+//! Progress indicators on standard error. They draw nothing unless it is a terminal.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::output::escape;
 
-/// A bar over work whose amount is known.
+/// Returns a progress bar for a known number of items.
 pub(crate) fn bar(total: u64, what: &str, quiet: bool) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(Some(total), target(quiet));
     let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len} {per_sec} eta {eta}");
@@ -15,7 +15,7 @@ pub(crate) fn bar(total: u64, what: &str, quiet: bool) -> ProgressBar {
     bar
 }
 
-/// A bar over a transfer of known size.
+/// Returns a progress bar for a transfer of known size.
 pub(crate) fn bytes(total: u64, what: &str, quiet: bool) -> ProgressBar {
     let bar = bar(total, what, quiet);
     let template = "{msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} eta {eta}";
@@ -26,14 +26,14 @@ pub(crate) fn bytes(total: u64, what: &str, quiet: bool) -> ProgressBar {
 }
 
 fn target(quiet: bool) -> ProgressDrawTarget {
-    // Draws nothing where standard error is no terminal.
+    // `indicatif` draws nothing if standard error is not a terminal.
     match quiet {
         true => ProgressDrawTarget::hidden(),
         false => ProgressDrawTarget::stderr(),
     }
 }
 
-/// A sign that work of unknown length goes on.
+/// Returns a spinner for work of unknown length.
 pub(crate) fn waiting(what: &str, quiet: bool) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(None, target(quiet));
     bar.set_message(escape::line(what));

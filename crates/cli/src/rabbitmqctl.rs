@@ -1,5 +1,8 @@
-//! The verbs of `rabbitmqctl`, `rabbitmq-diagnostics` and `rabbitmq-queues`, answered as people
-//! and scripts know them: same words, same columns, same exit codes.
+//! Emulates `rabbitmqctl`, `rabbitmq-diagnostics` and `rabbitmq-queues` over the HTTP API, with the
+//! same messages, columns and exit codes, so that existing scripts keep working.
+//!
+//! A *verb* is a command name such as `list_queues`. Modules list their verbs and handlers in a
+//! `VERBS` table, and [`run`] dispatches to them.
 // rabbitmq: cli tools 4.3
 
 mod alarm_limits;
@@ -29,9 +32,9 @@ use crate::failure::{Failure, Result, UNAVAILABLE, USAGE};
 
 use command_line::Asked;
 
-/// What carries a verb out.
+/// The function that implements a verb.
 type Verb = fn(&Shell, &Asked) -> Result<()>;
-/// Verbs with what carries them out.
+/// Verbs with their handlers.
 type Verbs = &'static [(&'static str, Verb)];
 
 const GROUPS: [Verbs; 8] = [
@@ -45,10 +48,10 @@ const GROUPS: [Verbs; 8] = [
     node::VERBS,
 ];
 
-/// The level of RabbitMQ whose tools these are.
+/// The RabbitMQ version whose tools are emulated.
 const VERSION: &str = "4.3.6";
 
-/// Verbs that do something else in our own grammar.
+/// Verbs that have a different meaning in the native grammar.
 const OURS: [&str; 2] = ["status", "wait"];
 
 fn find(verb: &str) -> Option<Verb> {
@@ -57,12 +60,12 @@ fn find(verb: &str) -> Option<Verb> {
     all.find(|(name, _)| *name == wanted).map(|(_, run)| *run)
 }
 
-/// Whether a word is a verb of these tools and none of ours.
+/// Returns whether a word is a verb of RabbitMQ's tools and not a native one.
 pub(crate) fn knows(verb: &str) -> bool {
     !OURS.contains(&verb) && find(verb).is_some()
 }
 
-/// Runs a command of these tools; the first word is the program's name.
+/// Runs a command. The first word is the program's name.
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
     let mut flags = words.iter().take_while(|word| word.as_str() != "--");
     if flags.any(|word| matches!(word.as_str(), "--help" | "-h")) {
@@ -93,7 +96,7 @@ fn unknown_command(verb: &str) -> Failure {
         .next("sluicectl help; sluicectl list --help")
 }
 
-// rabbitmq: to its tools what the broker finds invalid is one with what it cannot do
+// rabbitmq: its tools exit with the same code for an invalid request as for an unavailable broker
 fn in_their_codes(mut failure: Failure) -> Failure {
     if failure.is_refusal {
         failure.code = UNAVAILABLE;

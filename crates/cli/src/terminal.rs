@@ -12,12 +12,12 @@ pub(crate) fn print(text: &str) {
     write_stdout(&escape::lines(text));
 }
 
-/// Writes one line to standard output, whatever it contains.
+/// Writes one line to standard output, with all control characters escaped.
 pub(crate) fn print_line(line: &str) {
     write_stdout(&(escape::line(line) + "\n"));
 }
 
-/// Writes one line to standard error, whatever it contains.
+/// Writes one line to standard error, with all control characters escaped.
 pub(crate) fn print_error(line: &str) {
     eprintln!("{}", escape::line(line));
 }
@@ -27,7 +27,7 @@ pub(crate) fn print_data(data: &str) {
     write_stdout(&escape::on_terminal(data, escape::lines));
 }
 
-/// Exits successfully if the reader has gone, as in `sluicectl list queues | head`.
+/// Exits successfully if the reader has closed the pipe, as in `sluicectl list queues | head`.
 fn write_stdout(text: &str) {
     let mut out = io::stdout().lock();
     let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
@@ -36,14 +36,14 @@ fn write_stdout(text: &str) {
     }
 }
 
-/// Shows the same thing again and again until the program is stopped.
+/// Calls `show` at an interval until the program is stopped, or once if `every` is `None`.
 pub(crate) fn watch(every: Option<Duration>, mut show: impl FnMut() -> Result<()>) -> Result<()> {
     let Some(every) = every else {
         return show();
     };
     loop {
         if io::stdout().is_terminal() {
-            // Up and left, and nothing of the last picture.
+            // Move the cursor home and clear the screen.
             write_stdout("\x1b[H\x1b[2J");
         }
         show()?;

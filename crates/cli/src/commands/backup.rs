@@ -51,7 +51,7 @@ impl Backup {
             published.map_err(|error| self.cannot_write(&error))?;
             Ok(bytes)
         });
-        // The failure that is being reported matters more than a leftover file.
+        // Ignore a failed cleanup, so that the original error is reported.
         let bytes = saved.inspect_err(|_| drop(fs::remove_file(&partial)))?;
         let (size, path) = (HumanBytes(bytes), self.file.display());
         shell.say(format!("saved a backup of {size} to {path}"));

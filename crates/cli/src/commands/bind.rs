@@ -1,4 +1,4 @@
-//! Bindings between exchanges, and from exchanges to queues.
+//! `sluicectl bind` and `unbind`: create and delete bindings to queues and exchanges.
 
 use clap::{Args, ValueEnum};
 use management_api::api_path;
@@ -9,14 +9,14 @@ use crate::command_context::Shell;
 use crate::failure::{DATA, Failure, Result};
 use crate::object_kinds::exchange_in_path;
 
-/// Where a binding leads.
+/// The type of a binding's destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum To {
     Queue,
     Exchange,
 }
 
-/// Delete a binding.
+/// The arguments that identify a binding.
 #[derive(Args, Debug)]
 pub(crate) struct Bind {
     /// Source exchange.

@@ -1,4 +1,4 @@
-//! Closing connections.
+//! `sluicectl close`: closes client connections.
 
 use std::time::Duration;
 
@@ -44,7 +44,8 @@ pub(crate) struct Why {
     reason: Option<String>,
 }
 
-/// Asks the broker to close connections with these words; without any, it has its own.
+/// Returns a client that sends `reason` with its close requests. Without a reason, the broker uses
+/// its default text.
 pub(crate) fn client(shell: &Shell, reason: Option<&str>) -> Result<Client> {
     let client = shell.client()?.clone();
     Ok(match reason {
@@ -118,7 +119,7 @@ pub(crate) fn all(shell: &Shell, selection: &Selection<'_>, reason: Option<&str>
         }
         match client.delete(&format!("/api/connections/{}", encoded(name))) {
             Ok(()) => closed += 1,
-            // It went by itself.
+            // The connection has already closed.
             Err(error) if super::delete::is_missing(&error) => {}
             Err(error) => return Err(error.into()),
         }

@@ -1,4 +1,4 @@
-//! The nodes that make up the cluster.
+//! `sluicectl cluster`: lists, adds and removes cluster nodes.
 
 use clap::Subcommand;
 use management_api::api_path;
@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::command_context::Shell;
 use crate::failure::{Failure, Result, USAGE};
 
-/// The nodes that make up the cluster.
+/// List, add and remove cluster nodes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
     /// List the nodes, whether they are running, and how many replica groups each hosts and leads.
@@ -66,7 +66,7 @@ impl Cluster {
     }
 }
 
-/// Forgets a node by its number or its name.
+/// Removes a node, given by number or name, from the cluster.
 pub(crate) fn forget(shell: &Shell, node: &str) -> Result<()> {
     let forgotten = shell
         .client()?

@@ -1,4 +1,4 @@
-//! Completions for shells, written from the grammar.
+//! `sluicectl completions`: generates shell completions from the command line grammar.
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;

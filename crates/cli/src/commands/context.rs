@@ -1,4 +1,4 @@
-//! Brokers under names of a person's own.
+//! `sluicectl context`: manages saved connection settings.
 
 use clap::Subcommand;
 use serde_json::json;

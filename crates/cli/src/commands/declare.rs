@@ -1,4 +1,4 @@
-//! Making things, or changing them: what is put is as described afterwards.
+//! `sluicectl declare`: creates an object, or updates it to match the arguments.
 
 use std::io::Read;
 
@@ -441,7 +441,7 @@ fn put(shell: &Shell, what: &str, path: &str, body: &Value) -> Result<()> {
     Ok(())
 }
 
-/// A password, or `-` to read one.
+/// Returns the password, reading it from standard input if it is `-`.
 pub(crate) fn read_secret(secret: &str) -> Result<String> {
     if secret != "-" {
         return Ok(secret.to_owned());

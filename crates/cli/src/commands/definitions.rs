@@ -1,4 +1,4 @@
-//! Definitions: written to a file, read from one, and compared with a file.
+//! `sluicectl definitions`: exports and imports definitions, and compares them with a file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -114,7 +114,7 @@ pub(crate) fn import(shell: &Shell, file: &str) -> Result<()> {
     Ok(())
 }
 
-/// Skipped objects and warnings are printed even with `--quiet`.
+/// Prints an import report. Skipped objects and warnings are printed even with `--quiet`.
 fn print_report(shell: &Shell, report: &ImportReport) {
     if !shell.quiet() {
         for (verb, items) in [("created", &report.created), ("changed", &report.changed)] {
@@ -162,7 +162,7 @@ fn read(file: &str) -> Result<Value> {
     };
     let text = settings::written_text(octets)
         .map_err(|why| Failure::new(DATA, format!("cannot read {file}")).why(why))?;
-    // JSON is YAML, too; its own parser is quicker and speaks of JSON when it fails.
+    // JSON is also valid YAML, but the JSON parser is faster and its errors refer to JSON.
     let is_json = text.trim_start().starts_with('{');
     let parsed: Result<Value, String> = match is_json {
         true => serde_json::from_str(&text).map_err(settings::parse_error_text),
@@ -179,7 +179,7 @@ fn read(file: &str) -> Result<Value> {
     }
 }
 
-/// The lists of definitions, with the fields that tell their items apart.
+/// The lists in a definitions document, each with the fields that identify an item.
 const LISTS: [(&str, &[&str]); 11] = [
     ("vhosts", &["name"]),
     ("users", &["name"]),
@@ -218,7 +218,7 @@ fn counted(definitions: &Value) -> String {
     }
 }
 
-/// Shows the differences; answers how many there are.
+/// Prints the differences between the broker and the file, and returns their number.
 fn diff(shell: &Shell, file: &str) -> Result<usize> {
     let theirs = read(file)?;
     let ours = shell.client()?.get(&path(shell))?;
@@ -240,10 +240,10 @@ fn diff(shell: &Shell, file: &str) -> Result<usize> {
     Ok(differences.len())
 }
 
-/// An item that the broker and the file do not have alike.
+/// An item that differs between the broker and the file.
 #[derive(Debug, PartialEq)]
 struct Difference {
-    /// `+` the file adds it, `~` the file changes it, `-` the broker has it alone.
+    /// `+` if only the file has it, `~` if its fields differ, `-` if only the broker has it.
     sign: char,
     list: &'static str,
     item: String,
@@ -273,7 +273,7 @@ impl Difference {
 fn differences(ours: &Value, theirs: &Value) -> Vec<Difference> {
     let mut found = Vec::new();
     for (list, keys) in LISTS {
-        // A list that the file does not have says nothing about what the broker has.
+        // Lists that the file omits are not compared.
         let Some(their_items) = theirs[list].as_array() else {
             continue;
         };
@@ -318,7 +318,7 @@ fn by_key<'a>(items: Option<&'a Vec<Value>>, keys: &[&str]) -> BTreeMap<String, 
     items.map(|item| (name(item), item)).collect()
 }
 
-/// Fields that the file gives and the broker has otherwise.
+/// Returns the fields of the file's item (`theirs`) whose value differs on the broker (`ours`).
 fn changed(ours: &Value, theirs: &Value) -> Vec<(String, Value, Value)> {
     let fields = theirs.as_object().into_iter().flatten();
     fields

@@ -1,4 +1,4 @@
-//! Removing things.
+//! `sluicectl delete`: deletes an object.
 
 use clap::{Args, Subcommand};
 use management_api::api_path;
@@ -199,7 +199,7 @@ fn remove(shell: &Shell, what: &str, path: &str, if_there: bool) -> Result<()> {
     Ok(())
 }
 
-/// Whether what was named is not there.
+/// Returns whether the error is an HTTP 404.
 pub(crate) fn is_missing(error: &management_api::ClientError) -> bool {
     matches!(
         error,

@@ -1,8 +1,8 @@
-//! Brokers on this machine for trying things out.
+//! `sluicectl dev`: runs a local cluster for development and testing.
 //!
-//! Knows the program `sluicemq` by its options and its ready line only. The nodes end when this
-//! program ends, however it ends, and their temporary folder goes: a shell beside them waits for
-//! the end of a pipe.
+//! Each node is a `sluicemq` child process, controlled only through its options and its `ready`
+//! line. A watchdog shell waits for a pipe from this process to close. It then stops the nodes and
+//! removes their temporary directory, so they are cleaned up however this process ends.
 
 use std::io::{self, BufRead, BufReader, PipeReader};
 use std::net::TcpListener;
@@ -17,11 +17,12 @@ use management_api::new_secret;
 use crate::failure::{Failure, Result, SOFTWARE, UNAVAILABLE};
 use crate::terminal::print;
 
-/// More brokers than this are no trial any more.
+/// The most nodes in a development cluster.
 const NODES_MAX: u16 = 9;
 const PROGRAM: &str = "sluicemq";
-/// Takes a folder, which may be none, and the numbers of processes. Once its input ends it tells them to end, reads
-/// what they write until the last one has, and removes the folder.
+/// The watchdog script. Its arguments are a directory, which may be empty, and process ids. When
+/// its standard input closes, it sends SIGTERM to the processes, reads their output until the last
+/// one has exited, and removes the directory.
 const WATCH: &str = r#"
     folder=$1; shift
     read -r _; kill -TERM "$@"
@@ -29,14 +30,14 @@ const WATCH: &str = r#"
     [ -z "$folder" ] || rm -rf -- "$folder"
 "#;
 
-/// Brokers on this machine.
+/// Run local brokers for development and testing.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Dev {
     /// Run a local cluster until this command is stopped.
     Cluster(Cluster),
 }
 
-/// A cluster of processes on this machine.
+/// Run a local cluster until this command is stopped.
 #[derive(Args, Debug)]
 pub(crate) struct Cluster {
     /// Number of nodes.
@@ -61,7 +62,7 @@ impl Dev {
     }
 }
 
-/// What the nodes report, with their number.
+/// An event from a node's process, with the node's number.
 enum News {
     Ready(u16, String),
     Ended(u16, ExitStatus),
@@ -78,7 +79,7 @@ impl Cluster {
             .zip(&addresses)
             .map(|(n, at)| format!("{n}@{at}"))
             .collect();
-        // What the nodes know each other by, new each time.
+        // A new cluster secret for each run.
         let secret = new_secret();
         let (news, coming) = mpsc::channel();
         let no_pipe = |error| Failure::new(SOFTWARE, format!("failed to create a pipe: {error}"));
@@ -102,7 +103,8 @@ impl Cluster {
         drop(written);
         let ids: Vec<u32> = children.iter().map(|(_, child)| child.id()).collect();
         let temporary = self.data_dir.is_none().then_some(folder.as_path());
-        // Held until the end: the shell acts when it is waited for, or when this process is gone.
+        // Keep the handle until the end. The watchdog acts when its standard input closes, which
+        // happens on `wait` or when this process exits.
         let mut watch = watch(&ids, output, temporary)?;
         for (number, mut child) in children {
             let news = news.clone();
@@ -111,7 +113,7 @@ impl Cluster {
                     report(number, stderr, &news);
                 }
                 if let Ok(status) = child.wait() {
-                    // Nobody listens any more when all is over.
+                    // The receiver is gone only when the command is ending.
                     let _ = news.send(News::Ended(number, status));
                 }
             });
@@ -123,7 +125,7 @@ impl Cluster {
                 News::Ended(number, status) => eprintln!("node {number} exited: {status}"),
             }
         }
-        // All has been said; a folder that stays is in nobody's way.
+        // The nodes have exited. If the cleanup fails, a leftover directory is harmless.
         let _ = watch.wait();
         Ok(())
     }
@@ -137,7 +139,7 @@ impl Cluster {
             format!("listeners.amqp=127.0.0.1:{amqp}"),
             "listeners.management=127.0.0.1:0".to_owned(),
             "listeners.metrics=127.0.0.1:0".to_owned(),
-            // What three brokers have to say about starting hides where they are.
+            // The nodes' startup logs would bury the lines with their addresses.
             "log.level=warn".to_owned(),
         ];
         for setting in usual.iter().chain(&self.settings) {
@@ -148,7 +150,7 @@ impl Cluster {
     }
 }
 
-/// The program beside this one, or the one that the PATH leads to.
+/// Returns the `sluicemq` beside this executable, or else the one on the `PATH`.
 fn program() -> PathBuf {
     let beside = std::env::current_exe().ok();
     let beside = beside.map(|own| own.with_file_name(PROGRAM));
@@ -157,7 +159,7 @@ fn program() -> PathBuf {
         .unwrap_or_else(|| PROGRAM.into())
 }
 
-/// Addresses that nobody listens at. All are held at once, so that none comes twice.
+/// Returns free loopback addresses. All are bound at the same time, so that they are distinct.
 fn free_addresses(count: u16) -> Result<Vec<String>> {
     let bound = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
     let bound: io::Result<Vec<TcpListener>> = bound.collect();
@@ -170,8 +172,9 @@ fn free_addresses(count: u16) -> Result<Vec<String>> {
     Ok(addresses.iter().map(ToString::to_string).collect())
 }
 
-/// In a process group of its own, so that an interrupt from the keyboard leaves it its work.
-/// `output` is what the processes write to: its end tells of theirs, also where nobody reaps them.
+/// Starts the watchdog in its own process group, so that Ctrl-C does not kill it. `output` is the
+/// pipe that the processes write to. Its end-of-file shows that they have exited, even if no
+/// process reaps them.
 fn watch(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result<Child> {
     Command::new("sh")
         .args(["-c", WATCH, "watch"])
@@ -185,7 +188,7 @@ fn watch(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result
         .map_err(|error| Failure::new(SOFTWARE, format!("failed to start sh: {error}")))
 }
 
-/// Passes the node's log on and tells when it is ready.
+/// Forwards a node's log to standard error, and sends an event when the node is ready.
 fn report(number: u16, stderr: ChildStderr, news: &Sender<News>) {
     for line in BufReader::new(stderr)
         .lines()
@@ -193,7 +196,7 @@ fn report(number: u16, stderr: ChildStderr, news: &Sender<News>) {
     {
         match line.strip_prefix("ready ") {
             Some(ready) => {
-                // Nobody listens any more when all is over.
+                // The receiver is gone only when the command is ending.
                 let _ = news.send(News::Ready(number, ready.to_owned()));
             }
             None => eprintln!("node {number}: {line}"),
@@ -201,7 +204,7 @@ fn report(number: u16, stderr: ChildStderr, news: &Sender<News>) {
     }
 }
 
-/// A ready line as addresses that clients and this tool take.
+/// Formats a `ready` line as the URLs for AMQP clients and for `sluicectl`.
 fn told(number: u16, ready: &str) -> String {
     let address = |name: &str| {
         let words = ready.split_whitespace();

@@ -1,4 +1,5 @@
-//! What takes room on the broker's disk, and which message of which consumer keeps it there.
+//! `sluicectl disk`: shows disk usage, and the messages and consumers that keep segments from being
+//! deleted.
 
 use clap::Args;
 use management_api::encoded;
@@ -78,7 +79,8 @@ impl Disk {
         }
     }
 
-    /// Which message keeps each segment, those with the most dead bytes of all queues first.
+    /// Lists the message that pins each segment. Across all queues, segments with the most dead
+    /// bytes come first.
     fn pinned(&self, queues: &[Value]) -> String {
         let pins_of = |queue: &'_ Value| queue["pinned_by"].as_array().cloned().unwrap_or_default();
         let mut pins: Vec<(&Value, Value)> = queues
@@ -127,7 +129,7 @@ fn number(value: &Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_default()
 }
 
-/// The consumer that holds a message, with its channel.
+/// Describes the consumer and channel that hold a message.
 fn holder(pin: &Value) -> String {
     let (consumer, channel) = (pin["consumer_tag"].as_str(), pin["channel"].as_str());
     match (consumer, channel) {

@@ -1,4 +1,4 @@
-//! Risks of a broker, the greatest first, each with what to do about it.
+//! `sluicectl doctor`: lists a broker's risks, most severe first, each with a next step.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -12,12 +12,11 @@ use crate::terminal::{print, print_error};
 #[derive(Args, Debug)]
 pub(crate) struct Doctor {}
 
-/// How great a risk is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Grade {
-    /// Messages or clients suffer.
+    /// Messages or clients are affected now.
     Now,
-    /// They will.
+    /// Messages or clients will be affected.
     Soon,
     /// Worth knowing.
     Hint,
@@ -40,13 +39,13 @@ struct Risk {
     next: String,
 }
 
-/// Queues that are looked at in detail: those with most messages ready.
+/// The number of queues that are checked, starting with those that have the most ready messages.
 const QUEUES_SEEN: usize = 100;
 /// The widest recommended mode of the data directory.
 const DATA_DIR_MODE_MAX: u32 = 0o750;
 /// The global parameter in which the broker lists the streams that imports have skipped.
 const SKIPPED_STREAMS: &str = "skipped_streams";
-/// A resource is short when less than this share of it is left.
+/// A resource is low when less than this fraction of it is left.
 const SHORT: f64 = 0.2;
 
 impl Doctor {
@@ -102,7 +101,7 @@ fn text(risks: &[Risk]) -> String {
     risks.iter().map(line).collect()
 }
 
-/// What the risks are read from.
+/// The API responses that the checks examine.
 #[derive(Debug, Default)]
 struct Seen {
     overview: Value,

@@ -1,4 +1,4 @@
-//! What happens on the broker, as it happens.
+//! `sluicectl events`: prints the broker's stream of server-sent events.
 
 use clap::Args;
 use management_api::encoded;
@@ -35,7 +35,7 @@ impl Events {
         let mut seen = 0;
         for line in client.lines(&path)? {
             let line = line.map_err(broken)?;
-            // Other lines keep the stream alive, or name what the data says as well.
+            // Other lines are keep-alives or repeat the event name, which the data also has.
             let Some(data) = line.strip_prefix("data:") else {
                 continue;
             };

@@ -1,4 +1,4 @@
-//! Lists of any kind, once or again and again.
+//! `sluicectl list`: lists objects of any kind, once or repeatedly.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::object_kinds::Kind;
 use crate::output::Format;
 use crate::terminal::watch;
 
-/// Most items of a page that the API gives.
+/// The API's largest page size.
 const PAGE_MAX: usize = 500;
 
 /// List queues, exchanges, connections or other objects.
@@ -38,7 +38,7 @@ pub(crate) struct List {
     watch: Option<f64>,
 }
 
-/// A pause between two looks, at least a tenth of a second.
+/// Converts `--watch` seconds to a refresh interval, clamped to between 0.1 seconds and one day.
 pub(super) fn pause(seconds: Option<f64>) -> Option<Duration> {
     seconds.map(|seconds| Duration::from_secs_f64(seconds.clamp(0.1, 86_400.0)))
 }
@@ -100,7 +100,8 @@ impl List {
         if self.reverse {
             query.push("sort_reverse=true".into());
         }
-        // Fewer fields are fewer bytes; nested ones and JSON as a whole come complete.
+        // Request only the displayed fields to keep the response small. Nested fields still arrive
+        // whole, and so does JSON output without `--columns`.
         let fields = shell.columns(self.kind.columns());
         let is_narrow =
             shell.has_columns() || matches!(shell.format(), Format::Table | Format::Csv);
@@ -115,7 +116,7 @@ impl List {
         }
     }
 
-    /// What the server did not filter.
+    /// Applies `--name` locally, for lists that the server did not filter.
     fn sift(&self, rows: &mut Vec<Value>) -> Result<()> {
         let Some(pattern) = &self.name else {
             return Ok(());
@@ -130,7 +131,7 @@ impl List {
     }
 }
 
-/// A regular expression that a person typed.
+/// Compiles a regular expression from the command line.
 pub(super) fn pattern_of(pattern: &str) -> Result<fancy_regex::Regex> {
     fancy_regex::Regex::new(pattern).map_err(|error| {
         crate::failure::Failure::usage(format!("invalid regular expression '{pattern}'"))
@@ -138,7 +139,7 @@ pub(super) fn pattern_of(pattern: &str) -> Result<fancy_regex::Regex> {
     })
 }
 
-/// The node that answers.
+/// Returns the name of the node that serves the API requests.
 pub(crate) fn node(shell: &Shell) -> Result<String> {
     let overview = shell.client()?.get("/api/overview")?;
     Ok(overview["node"].as_str().unwrap_or_default().to_owned())

@@ -1,4 +1,4 @@
-//! Single messages: published, taken, looked at.
+//! `sluicectl publish`, `get`, `consume` and `peek`: commands for individual messages.
 
 use std::io::Read;
 
@@ -120,7 +120,7 @@ impl Publish {
     }
 }
 
-/// What becomes of messages after they were looked at.
+/// How fetched messages are settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum AckMode {
     /// Requeue the messages.
@@ -211,9 +211,10 @@ pub(crate) struct Consume {
     until_empty: bool,
 }
 
-/// Messages of one request: what was taken is lost when the program is killed before it prints.
+/// Messages per request. It is 1 because fetched messages are already acknowledged, and are lost if
+/// the program is killed before it prints them.
 const CONSUME_BATCH: u64 = 1;
-/// Pause before an empty queue is asked again.
+/// The interval for polling an empty queue.
 const CONSUME_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
 impl Consume {

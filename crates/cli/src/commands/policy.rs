@@ -1,6 +1,8 @@
-//! Policy files: judged without a broker, compared with one, and put into force on one.
+//! `sluicectl policy`: validates policy files offline, compares them with a broker and applies
+//! them.
 //!
-//! A file is read by the rules that a broker reads it by, so that what passes here passes there.
+//! Files are parsed with the same code as in the broker, so a file that is valid here is valid
+//! there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -58,17 +60,17 @@ impl Policy {
     }
 }
 
-/// What policy files hold, as the API writes it.
+/// The contents of policy files, as API JSON.
 struct Wanted {
-    /// For the plan: the rules' own form.
+    /// The policies in the serialized form of `broker-core`, which the plan request takes.
     policies: Value,
     defaults: Value,
-    /// By list, vhost and name.
+    /// The normalized policies, for comparing with the broker's.
     by_key: BTreeMap<Key, Value>,
     vhosts: BTreeSet<String>,
 }
 
-/// The list, the vhost and the name of a policy.
+/// Identifies a policy by its API collection, vhost and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     list: &'static str,
@@ -86,7 +88,7 @@ impl Key {
     }
 }
 
-/// The lists of policies as paths of the API.
+/// The API collections of policies and of operator policies.
 const USER: &str = "policies";
 const OPERATOR: &str = "operator-policies";
 
@@ -144,7 +146,7 @@ impl Wanted {
     }
 }
 
-/// What a policy says, with what is left out at its default.
+/// Returns the fields of a policy that are compared, with defaults filled in.
 fn content(policy: &Value) -> Value {
     let or = |key: &str, default: Value| match &policy[key] {
         Value::Null => default,
@@ -221,7 +223,7 @@ fn plan_text(plan: &Value) -> String {
     text
 }
 
-/// Fields of two policies that are both there.
+/// Returns the fields that differ between two policies. Empty unless both exist.
 fn fields_that_differ(from: &Value, to: &Value) -> Vec<(String, String, String)> {
     let (Some(before), Some(after)) = (from.as_object(), to.as_object()) else {
         return Vec::new();
@@ -242,14 +244,14 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// A policy that file and broker do not have alike.
+/// A policy that differs between the file and the broker.
 struct Drifted {
     key: Key,
-    /// What the broker has.
+    /// The broker's version.
     ours: Option<Value>,
-    /// What the file has.
+    /// The file's version.
     theirs: Option<Value>,
-    /// One of the broker's own files holds it.
+    /// Whether the broker's version comes from the broker's own policy files.
     of_file: bool,
 }
 
@@ -287,7 +289,7 @@ impl Drifted {
     }
 }
 
-/// What the broker has, with whether one of its files holds it.
+/// Returns the broker's policies, each with whether it comes from the broker's own policy files.
 fn on_broker(shell: &Shell) -> Result<BTreeMap<Key, (Value, bool)>> {
     let mut found = BTreeMap::new();
     for list in [USER, OPERATOR] {
@@ -304,7 +306,7 @@ fn on_broker(shell: &Shell) -> Result<BTreeMap<Key, (Value, bool)>> {
     Ok(found)
 }
 
-/// How the broker differs in the virtual hosts that the file, or the command line, names.
+/// Returns the policies that differ, in the virtual hosts that the file or the command line names.
 fn drifted(shell: &Shell, wanted: &Wanted) -> Result<Vec<Drifted>> {
     let ours = on_broker(shell)?;
     let keys: BTreeSet<&Key> = ours.keys().chain(wanted.by_key.keys()).collect();
@@ -336,7 +338,7 @@ fn drift(shell: &Shell, file: &Path) -> Result<()> {
             Ok(())
         }
         differences => {
-            // What the broker's own files hold goes with them only.
+            // `--prune` cannot remove policies that come from the broker's own files.
             let is_to_go = |one: &Drifted| one.theirs.is_none() && !one.of_file;
             let prune = match drifted.iter().any(is_to_go) {
                 true => " --prune",
@@ -388,7 +390,7 @@ fn apply(shell: &Shell, file: &Path, prune: bool) -> Result<()> {
     }
     let mut done: String = set.iter().map(|one| one.text()).collect();
     if prune {
-        // What the broker's own files hold is theirs to drop.
+        // Policies from the broker's own files can be removed only by editing those files.
         for one in gone.into_iter().filter(|one| !one.of_file) {
             let Key { list, vhost, name } = &one.key;
             shell
@@ -404,7 +406,7 @@ fn apply(shell: &Shell, file: &Path, prune: bool) -> Result<()> {
     Ok(())
 }
 
-/// Policies as definitions, which are taken whole or not at all.
+/// Converts policies to a definitions document, which the broker imports atomically.
 fn definitions(set: &[&Drifted]) -> Value {
     let named = |one: &Drifted, fields: Value| {
         let mut item = json!({"vhost": one.key.vhost, "name": one.key.name});
@@ -421,7 +423,7 @@ fn definitions(set: &[&Drifted]) -> Value {
     };
     let policies = of(USER).into_iter();
     let policies: Vec<Value> = policies.map(|(one, policy)| named(one, policy)).collect();
-    // rabbitmq: operator policies travel as parameters
+    // rabbitmq: definitions hold operator policies as runtime parameters
     let operator = of(OPERATOR).into_iter();
     let operator: Vec<Value> = operator
         .map(|(one, policy)| {

@@ -1,4 +1,4 @@
-//! Questions about one publisher.
+//! `sluicectl publisher why`: shows whether a publisher is blocked, and why.
 
 use clap::Subcommand;
 use management_api::api_path;

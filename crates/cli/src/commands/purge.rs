@@ -1,4 +1,4 @@
-//! Emptying queues.
+//! `sluicectl purge`: removes all ready messages from a queue.
 
 use clap::Args;
 use management_api::{Client, api_path};
@@ -28,7 +28,8 @@ impl Purge {
             ))
         };
         let before = ready(client, &path).map_err(failed)?;
-        // One request, which the broker works on in slices; long ones show that they go on.
+        // A purge is one request, which the broker processes in slices. Show a spinner in case it
+        // takes long.
         let bar = progress::waiting(
             &format!("purging {}", count_of(before, "messages")),
             shell.quiet(),

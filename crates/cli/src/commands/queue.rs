@@ -1,4 +1,5 @@
-//! Questions about one queue: what limits it, which settings it has and from where, what it costs.
+//! `sluicectl queue`: shows what limits a queue, its settings and their sources, and its disk
+//! usage.
 
 use clap::{Args, Subcommand};
 use management_api::api_path;
@@ -20,7 +21,7 @@ pub(crate) enum Queue {
     Disk(About),
 }
 
-/// The queue in question.
+/// The queue to inspect.
 #[derive(Args, Debug)]
 pub(crate) struct About {
     #[command(flatten)]

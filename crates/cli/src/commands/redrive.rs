@@ -1,6 +1,8 @@
-//! Moving messages between queues, and sending dead letters back to where they came from.
+//! `sluicectl move` and `redrive`: move messages between queues, and send dead letters back to
+//! where they came from.
 //!
-//! The broker moves them, a part a request; each part is confirmed before it leaves its queue.
+//! The broker moves one batch per request. It removes a batch from the source queue only after the
+//! destination has confirmed it.
 
 use clap::Args;
 use management_api::{MessageFilter, MoveReport, MoveRequest, MoveTarget, api_path};
@@ -13,7 +15,7 @@ use crate::output::{Format, Table, cell, count_of};
 use crate::progress;
 use crate::terminal::print;
 
-/// Which messages.
+/// The options that select which messages are moved, and how.
 #[derive(Args, Debug)]
 struct Selection {
     /// Select only messages dead-lettered for this reason: rejected, expired, maxlen or
@@ -107,7 +109,7 @@ impl Redrive {
     }
 }
 
-/// Asks for part after part until all messages were looked at.
+/// Requests batches until all messages have been examined or the limit is reached.
 fn relocate(
     shell: &Shell,
     queue: &str,

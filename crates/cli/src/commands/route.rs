@@ -1,4 +1,4 @@
-//! Where a message would go.
+//! `sluicectl route`: shows which queues a message would be routed to.
 
 use clap::Args;
 use management_api::api_path;

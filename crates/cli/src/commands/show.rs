@@ -1,4 +1,4 @@
-//! One object with all its fields.
+//! `sluicectl show`: prints all fields of one object.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! The broker at a glance.
+//! `sluicectl status` and `whoami`: an overview of the broker, and the current user.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ impl Status {
         watch(pause(self.watch), || {
             let client = shell.client()?;
             let overview = client.get("/api/overview")?;
-            // Nodes are for monitoring users; without them the rest is worth showing.
+            // Listing nodes needs the monitoring tag. Without it, show the rest.
             let nodes = client.get("/api/nodes").unwrap_or_else(|_| json!([]));
             let whole = json!({"overview": overview, "nodes": nodes});
             shell.answer(&whole, || text(&whole["overview"], &whole["nodes"]))
@@ -110,7 +110,7 @@ fn of_node(node: &Value) -> String {
     text
 }
 
-/// Who the broker takes me for.
+/// Prints the current user's name and tags.
 pub(crate) fn whoami(shell: &Shell) -> Result<()> {
     let me = shell.client()?.get("/api/whoami")?;
     shell.answer(&me, || {

@@ -1,4 +1,4 @@
-//! The busiest queues, again and again.
+//! `sluicectl top`: shows the busiest queues and refreshes the list.
 
 use clap::{Args, ValueEnum};
 use management_api::encoded;
@@ -10,7 +10,7 @@ use crate::terminal::watch;
 
 use super::list::pause;
 
-/// What makes a queue the busiest.
+/// The metric that queues are sorted by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum By {
     /// Ready messages.

@@ -1,4 +1,4 @@
-//! Waiting until something holds, for scripts.
+//! `sluicectl wait`: waits until a condition is met, for use in scripts.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,6 @@ use crate::command_context::Shell;
 use crate::failure::{Failure, Result, TEMPORARY};
 use crate::output::count_of;
 
-/// Pause between two looks.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Wait until a condition is met, for at most `--timeout` seconds.
@@ -98,7 +97,7 @@ fn queue(shell: &Shell, name: &str) -> Result<Option<Value>> {
     }
 }
 
-/// Whether clients are served; a broker that is not there yet is not.
+/// Returns whether the broker serves clients. A broker that is unreachable is not ready.
 pub(crate) fn is_ready(shell: &Shell) -> Result<bool> {
     match shell
         .client()?
@@ -110,7 +109,7 @@ pub(crate) fn is_ready(shell: &Shell) -> Result<bool> {
             | ClientError::TimedOut { .. }
             | ClientError::Refused { status: 503, .. },
         ) => Ok(false),
-        // Who may not log in can still be told that the broker is ready.
+        // The login was refused, so use the readiness probe, which needs none.
         Err(ClientError::Refused { status: 401, .. }) => {
             Ok(shell.health_client()?.probe("/healthz/ready").is_ok())
         }
@@ -118,7 +117,7 @@ pub(crate) fn is_ready(shell: &Shell) -> Result<bool> {
     }
 }
 
-/// Looks again and again, until it holds or the time is over.
+/// Polls `holds` until it returns true or the timeout expires.
 pub(crate) fn until(
     shell: &Shell,
     what: &str,

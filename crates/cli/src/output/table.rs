@@ -1,4 +1,5 @@
-//! Aligned columns: numbers to the right, all else to the left, nothing drawn between them.
+//! A text table with aligned columns. Numbers are right-aligned and all other cells left-aligned.
+//! It has no borders unless a style is given.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use unicode_width::UnicodeWidthStr;
 use super::borders::{Line, TableStyle};
 use super::escape;
 
-/// A table being filled.
+/// A table that is built row by row.
 #[derive(Debug)]
 pub(crate) struct Table {
     heads: Option<Vec<String>>,
@@ -15,7 +16,7 @@ pub(crate) struct Table {
     columns: usize,
 }
 
-/// Blanks between columns.
+/// The spacing between columns.
 const GAP: &str = "  ";
 
 impl Table {
@@ -28,7 +29,7 @@ impl Table {
         }
     }
 
-    /// A table of so many columns without a head.
+    /// Creates a table without a header row.
     pub(crate) fn headless(columns: usize) -> Self {
         Self {
             heads: None,
@@ -83,7 +84,8 @@ impl Table {
         row.get(column).map_or("", String::as_str)
     }
 
-    /// A column of numbers stands to the right.
+    /// Returns whether a column holds only numbers and is therefore right-aligned. This never
+    /// applies to a table without a header row.
     fn is_numeric(&self, column: usize) -> bool {
         let mut seen = false;
         for row in &self.rows {

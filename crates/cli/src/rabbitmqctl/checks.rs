@@ -57,7 +57,7 @@ pub(super) const VERBS: Verbs = &[
     ("listeners", list_listeners),
 ];
 
-/// Asks a check of the API; the reason when it failed.
+/// Runs a health check of the API. Returns the reason if it fails.
 fn check(shell: &Shell, name: &str) -> Result<Option<String>> {
     match shell.client()?.get(&format!("/api/health/checks/{name}")) {
         Ok(_) => Ok(None),
@@ -74,16 +74,16 @@ fn failed(what: String) -> Failure {
     Failure::new(UNAVAILABLE, what).next("sluicectl doctor")
 }
 
-/// A node that is there.
+/// A node that has responded.
 struct Alive {
-    /// Its name, or where its health is told when the login is refused.
+    /// The node's name, or the URL of its health probes if the login was refused.
     node: String,
-    /// Whether the login is good for further questions.
+    /// Whether the login succeeded, so that further API requests are possible.
     may_ask: bool,
 }
 
-/// Whether a node is there and well needs no login, as the older tools need none on the node's own
-/// machine.
+/// Checks that the node responds. If the login is refused, this falls back to a health probe,
+/// because RabbitMQ's tools need no login on the node's own machine.
 fn alive(shell: &Shell, health_check: &str) -> Result<Alive> {
     match shell.client()?.get("/api/overview") {
         Ok(overview) => Ok(Alive {
@@ -124,7 +124,7 @@ fn check_running(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-/// Who answers has booted.
+/// A node that responds has finished booting.
 fn is_booting(shell: &Shell, asked: &Asked) -> Result<()> {
     let Alive { node, .. } = alive(shell, "live")?;
     asked.banner(&format!("Asking node {node} for its boot status ..."));
@@ -148,7 +148,7 @@ fn check_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
     Err(failed(sentences(&node_alarms(shell)?).join("; ")))
 }
 
-/// Tells alarms, and is content with any.
+/// Lists the alarms. Succeeds even if there are some.
 fn alarms(shell: &Shell, asked: &Asked) -> Result<()> {
     let node = node(shell)?;
     asked.banner(&format!(
@@ -185,7 +185,7 @@ fn sentences<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str)>) -
         .collect()
 }
 
-/// Nodes with what they are short of.
+/// Returns each alarm as the node's name and the resource that is low.
 pub(super) fn node_alarms(shell: &Shell) -> Result<Vec<(String, &'static str)>> {
     let nodes = shell.client()?.get("/api/nodes")?;
     let mut alarms = Vec::new();
@@ -282,7 +282,7 @@ fn check_protocol_listener(shell: &Shell, asked: &Asked) -> Result<()> {
     )))
 }
 
-/// Longest time for one connection.
+/// The timeout for one TCP connection attempt.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 fn check_port_connectivity(shell: &Shell, asked: &Asked) -> Result<()> {
@@ -383,7 +383,7 @@ fn check_if_node_is_quorum_critical(shell: &Shell, asked: &Asked) -> Result<()> 
     }
 }
 
-/// Longest wait for others, when nothing else is said.
+/// The default timeout of `await_online_quorum_plus_one`.
 const OTHERS_WITHIN: Duration = Duration::from_secs(120);
 const OTHERS_LOOK: Duration = Duration::from_millis(500);
 

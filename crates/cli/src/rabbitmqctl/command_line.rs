@@ -1,4 +1,5 @@
-//! A command line of the older tools: options anywhere, with and without an equals sign.
+//! Parses a `rabbitmqctl` command line. Options can appear anywhere, with or without an equals
+//! sign.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -6,7 +7,7 @@ use std::str::FromStr;
 use crate::arguments::Shared;
 use crate::failure::{Failure, Result, USAGE};
 
-/// Options that stand alone.
+/// Options that take no value.
 const FLAGS: [&str; 26] = [
     "quiet",
     "silent",
@@ -36,7 +37,7 @@ const FLAGS: [&str; 26] = [
     "force",
 ];
 
-/// Short options by their long names.
+/// Short options with their long names.
 const SHORT: [(&str, &str); 9] = [
     ("-p", "vhost"),
     ("-q", "quiet"),
@@ -49,7 +50,7 @@ const SHORT: [(&str, &str); 9] = [
     ("-l", "longnames"),
 ];
 
-/// What was asked for.
+/// A parsed command line: the positional words, starting with the verb, and the options.
 #[derive(Debug, Default)]
 pub(super) struct Asked {
     words: Vec<String>,
@@ -57,7 +58,7 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    /// The first word is the program's name.
+    /// Parses a command line whose first word is the program's name.
     pub(super) fn parse(line: &[String]) -> Result<Self> {
         let mut asked = Self::default();
         let mut rest = line.iter().skip(1);
@@ -90,17 +91,17 @@ impl Asked {
         self.words.first().map_or("", String::as_str)
     }
 
-    /// The words behind the verb.
+    /// Returns the positional arguments after the verb.
     pub(super) fn arguments(&self) -> &[String] {
         self.words.get(1..).unwrap_or_default()
     }
 
-    /// The words behind the verb, to be looked at as a whole.
+    /// Returns the same arguments as string slices, for pattern matching.
     pub(super) fn words(&self) -> Vec<&str> {
         self.arguments().iter().map(String::as_str).collect()
     }
 
-    /// Exactly so many words behind the verb.
+    /// Returns exactly `N` arguments, or a usage error that lists `names`.
     pub(super) fn exactly<const N: usize>(&self, names: [&str; N]) -> Result<[&str; N]> {
         <[&str; N]>::try_from(self.words()).map_err(|words| {
             let verb = self.verb();
@@ -144,7 +145,8 @@ impl Asked {
         self.option("vhost").unwrap_or("/")
     }
 
-    /// Tells what is being done, as these tools do before they do it.
+    /// Prints the line with which RabbitMQ's tools announce an action, unless the output is quiet
+    /// or not a table.
     pub(super) fn banner(&self, text: &str) {
         let is_for_people = self
             .option("formatter")
@@ -154,7 +156,7 @@ impl Asked {
         }
     }
 
-    /// Where the broker is, and who asks.
+    /// Converts the connection and login options to the native global options.
     pub(super) fn shared(&self) -> Result<Shared> {
         let text = |name: &str| self.option(name).map(str::to_owned);
         // rabbitmq: a timeout of -1 means infinity
@@ -171,7 +173,7 @@ impl Asked {
             url: text("url"),
             host: text("host"),
             port: self.number("port")?,
-            // Here the option names whose limits are asked for, not who asks.
+            // For `list_user_limits`, `--user` selects whose limits are listed, not the login.
             user: text("user").filter(|_| self.verb() != "list_user_limits"),
             password: text("password"),
             vhost: text("vhost"),

@@ -1,5 +1,5 @@
-//! `eval`, as far as it can be meant here: the few Erlang expressions that runbooks and test suites are known to
-//! ask for. There is no Erlang to evaluate others.
+//! `eval`: recognizes the few Erlang expressions that runbooks and test suites are known to use.
+//! There is no Erlang runtime to evaluate others.
 
 use serde_json::{Value, json};
 
@@ -13,14 +13,14 @@ use super::command_line::Asked;
 use super::node::not_here;
 use super::users::knows_password;
 
-/// What an expression asks for.
+/// A recognized expression.
 #[derive(Debug, PartialEq)]
 enum Meant {
-    /// To raise or end an alarm, in the words of the HTTP API.
+    /// Sets or clears an alarm. Holds the body of the HTTP request.
     Alarm(Value),
-    /// The node's name.
+    /// Returns the node's name.
     Node,
-    /// Whether a user has this password, which tools ask before they set one.
+    /// Checks a user's password, which tools do before they set one.
     Password { user: String, password: String },
 }
 
@@ -78,7 +78,8 @@ fn meant(expression: &str) -> Option<Meant> {
     }
 }
 
-/// User and password may hold anything but quotes.
+/// Parses a `check_user_pass_login` call. The user and password may contain anything but double
+/// quotes.
 fn password(expression: &str) -> Option<Meant> {
     let call = expression.trim().trim_end_matches('.').trim_end();
     let call = call.strip_prefix("rabbit_access_control:check_user_pass_login(")?;
@@ -89,7 +90,7 @@ fn password(expression: &str) -> Option<Meant> {
         quoted.next()?,
         quoted.next()?,
     );
-    // Behind the last quote stands how the text is closed.
+    // Exactly one piece must follow the last quote: the syntax that closes the argument.
     let is_whole = quoted.next().is_some() && quoted.next().is_none();
     is_whole.then(|| Meant::Password {
         user: user.to_owned(),

@@ -45,7 +45,7 @@ pub(super) fn show(command: Option<&str>) -> Result<()> {
     let Some((name, arguments, about)) = entries().find(|entry| entry.0 == wanted) else {
         return Err(unknown_command(command));
     };
-    // The other names mean something else to sluicectl, or nothing.
+    // Under the name `sluicectl`, the remaining verbs mean something else or do not exist.
     let program = match knows(name) {
         true => "sluicectl",
         false => "rabbitmqctl",

@@ -1,5 +1,5 @@
-//! Limits of virtual hosts and users, whichever there are. Must not know their names: brokers differ
-//! in them.
+//! Reads and clears the limits of virtual hosts and users. The names of limits must not be
+//! hard-coded here, because they differ between brokers.
 
 use management_api::{Client, api_path};
 use serde_json::{Map, Value};
@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 use crate::commands::delete::is_missing;
 use crate::failure::Result;
 
-/// Those of a holder, under the name of the API's collection (`vhost-limits`, `user-limits`).
+/// Returns the limits of `holder`, a virtual host or user. `kind` is the API collection:
+/// `vhost-limits` or `user-limits`.
 pub(super) fn of(client: &Client, kind: &str, holder: &str) -> Result<Map<String, Value>> {
     Ok(told(client.get(&api_path([kind, holder]))?))
 }
@@ -16,7 +17,7 @@ fn told(limits: Value) -> Map<String, Value> {
     limits[0]["value"].as_object().cloned().unwrap_or_default()
 }
 
-/// Lifts one; that it is not set is no error.
+/// Clears one limit. Succeeds if it is not set.
 pub(super) fn clear(client: &Client, kind: &str, holder: &str, name: &str) -> Result<()> {
     match client.delete(&api_path([kind, holder, name])) {
         Err(error) if !is_missing(&error) => Err(error.into()),
@@ -24,7 +25,7 @@ pub(super) fn clear(client: &Client, kind: &str, holder: &str, name: &str) -> Re
     }
 }
 
-/// Lifts all; that there is no such holder is no error either.
+/// Clears all limits. Succeeds if the virtual host or user does not exist.
 pub(super) fn clear_all(client: &Client, kind: &str, holder: &str) -> Result<()> {
     let limits = match client.get(&api_path([kind, holder])) {
         Err(error) if is_missing(&error) => return Ok(()),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::command_context::Shell;
 use crate::failure::Result;
 
-/// What a listener is for, in a word of its protocol.
+/// Returns the description that is printed for a listener's protocol.
 fn purpose(protocol: &str) -> &'static str {
     match protocol {
         "amqp" => "AMQP 0-9-1",
@@ -37,7 +37,7 @@ pub(super) fn listeners(shell: &Shell) -> Result<Vec<Value>> {
     })
 }
 
-/// The listeners of one node.
+/// Returns the listeners of one node.
 pub(super) fn listeners_json(overview: &Value, node: &Value) -> Vec<Value> {
     let listeners = overview["listeners"].as_array().into_iter().flatten();
     let of_node = listeners.filter(|listener| listener["node"] == *node);

@@ -31,7 +31,7 @@ pub(super) fn fetch(shell: &Shell, path: &str) -> Result<Vec<Value>> {
     })
 }
 
-/// A list of a virtual host; an unknown one is empty.
+/// Fetches a list of a virtual host. For an unknown virtual host the list is empty.
 // rabbitmq: list_queues of an unknown vhost prints nothing and succeeds
 fn of_vhost(shell: &Shell, asked: &Asked, kind: Kind) -> Result<Vec<Value>> {
     let path = kind.path(Some(asked.vhost()), "");
@@ -111,7 +111,7 @@ fn list_queues(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &queues, &fields)
 }
 
-/// A queue answers here whenever the broker does.
+/// Lists queues that are down or have crashed. Any other queue responds whenever the broker does.
 fn list_unresponsive_queues(shell: &Shell, asked: &Asked) -> Result<()> {
     let fields = rows::chosen(asked, QUEUE, &["name"])?;
     asked.banner(&format!(

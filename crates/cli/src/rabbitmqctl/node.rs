@@ -58,7 +58,7 @@ fn forget_cluster_node(shell: &Shell, asked: &Asked) -> Result<()> {
     cluster::forget(shell, node)
 }
 
-/// There is nothing to do on a node that runs: it joins by its configuration.
+/// Always fails: a node joins through its configuration, not while it is running.
 fn join_cluster(_: &Shell, _: &Asked) -> Result<()> {
     let what = "join_cluster is not supported; nodes join through their configuration: set \
                 cluster.node, cluster.nodes (this node and an existing member) and cluster.secret, \
@@ -86,7 +86,7 @@ fn set_cluster_name(shell: &Shell, asked: &Asked) -> Result<()> {
 fn enable_feature_flag(shell: &Shell, asked: &Asked) -> Result<()> {
     let [flag] = asked.exactly(["feature_flag"])?;
     if flag == "all" {
-        // All that there are hold from the start.
+        // All feature flags are enabled from the start.
         asked.banner("Enabling all feature flags ...");
         return Ok(());
     }
@@ -128,7 +128,8 @@ fn report(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-/// The process is its supervisor's: it starts, stops and watches it.
+/// Refuses the start, stop and reset commands. The process supervisor starts, stops and monitors
+/// the broker.
 fn by_signal(_: &Shell, asked: &Asked) -> Result<()> {
     Err(
         not_here(asked, "the broker starts and stops with its process")
@@ -136,7 +137,7 @@ fn by_signal(_: &Shell, asked: &Asked) -> Result<()> {
     )
 }
 
-/// Out of service and back.
+/// Runs `drain`, `revive`, `suspend_listeners` or `resume_listeners`.
 fn act(shell: &Shell, asked: &Asked) -> Result<()> {
     let node = node(shell)?;
     let verb = asked.verb().replace('-', "_");
@@ -151,7 +152,7 @@ fn act(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-// rabbitmq: mirrored classic queues are gone since 4.0, and scripts still ask
+// rabbitmq: mirrored classic queues were removed in 4.0, but scripts still run these commands
 fn nothing_to_do(_: &Shell, _: &Asked) -> Result<()> {
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Deeds on queues, connections and definitions.
+//! Commands that act on queues, connections and definitions.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ fn close_connection(shell: &Shell, asked: &Asked) -> Result<()> {
         }
     };
     asked.banner(&format!("Closing connection {name}, reason: {reason}..."));
-    // As `list_connections` tells it, or by its whole name.
+    // Accept the full name, or the `pid` of `list_connections`, which has no spaces.
     let name = match name.contains(' ') {
         true => name.to_owned(),
         false => name.replace("->", " -> "),

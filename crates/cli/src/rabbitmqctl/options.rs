@@ -34,7 +34,7 @@ const COMMON: [&str; 20] = [
     "erlang-cookie",
 ];
 
-/// Commands that change the node that answers.
+/// Commands that change only the node that serves the request.
 const CHANGE_ONE_NODE: [&str; 7] = [
     "drain",
     "revive",
@@ -45,7 +45,7 @@ const CHANGE_ONE_NODE: [&str; 7] = [
     "eval",
 ];
 
-/// Other commands whose result depends on the node that answers.
+/// Other commands whose result depends on the node that serves the request.
 const READ_ONE_NODE: [&str; 19] = [
     "ping",
     "check_running",
@@ -85,7 +85,8 @@ pub(super) fn check(asked: &Asked) -> Result<()> {
     }
 }
 
-/// Fails if `--node` asks for another node than the one that answers, where that matters.
+/// Fails if the command is specific to one node and `--node` names a node other than the one that
+/// serves the API.
 pub(super) fn check_node(shell: &Shell, asked: &Asked) -> Result<()> {
     let Some(wanted) = asked.option("node") else {
         return Ok(());
@@ -111,7 +112,7 @@ pub(super) fn check_node(shell: &Shell, asked: &Asked) -> Result<()> {
     )
 }
 
-/// Returns the member that `--node` names, or else the node that answers.
+/// Returns the member that `--node` names, or else the node that serves the API.
 pub(super) fn named_node(shell: &Shell, asked: &Asked) -> Result<String> {
     let answering = node(shell)?;
     let Some(wanted) = asked.option("node") else {
@@ -137,8 +138,9 @@ fn names(nodes: &Value) -> Vec<&str> {
     nodes.filter_map(|node| node["name"].as_str()).collect()
 }
 
-/// Scripts written for RabbitMQ use names that no member has. Such a name stands for the node that
-/// answers, unless that could change the wrong node of a cluster.
+/// Returns whether a command for node `wanted` may run on node `answering`. Scripts written for
+/// RabbitMQ use names that no member has. Such a name is taken to mean `answering`, unless that
+/// could change the wrong node of a cluster.
 fn is_acceptable(wanted: &str, answering: &str, members: &[&str], changes: bool) -> bool {
     let local_name = wanted.strip_suffix("@localhost").unwrap_or(wanted);
     if members.contains(&wanted) {

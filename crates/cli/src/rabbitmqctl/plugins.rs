@@ -1,7 +1,9 @@
-//! `rabbitmq-plugins`: what this broker has counts as enabled, and nothing can be added.
+//! Emulates `rabbitmq-plugins`. Built-in features count as enabled plugins, and no others can be
+//! added.
 //!
-//! Asks no broker: images are built with these commands, before there is one. Which plugins somebody asked for is
-//! kept in a file, so that tools which look again find what they wanted.
+//! These commands contact no broker, because they are run while container images are built. The
+//! explicitly enabled plugins are stored in a file, so that a tool that lists them later sees what
+//! it enabled.
 // rabbitmq: rabbitmq-plugins 4.3
 
 use std::collections::BTreeSet;
@@ -13,7 +15,7 @@ use super::VERSION;
 use crate::failure::{Failure, Result, UNAVAILABLE, USAGE};
 use crate::terminal::print;
 
-/// The plugins whose work this broker does by itself.
+/// The plugins whose function is built in.
 const BUILT_IN: [&str; 9] = [
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
@@ -26,10 +28,11 @@ const BUILT_IN: [&str; 9] = [
     "rabbitmq_web_dispatch",
 ];
 
-/// Those that count as asked for where nobody has said anything, as images with the management interface come.
+/// The plugins that count as explicitly enabled if there is no file, as in RabbitMQ's management
+/// images.
 const ASKED_FOR: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
 
-/// Where it is kept what somebody asked for.
+/// The default file of explicitly enabled plugins.
 // rabbitmq: enabled_plugins
 const FILE: &str = "/etc/rabbitmq/enabled_plugins";
 
@@ -141,7 +144,8 @@ fn all_built_in(named: &[&str]) -> Result<()> {
     }
 }
 
-/// What is built in stays: its listener is a matter of the configuration.
+/// Returns the message for `disable`. A built-in plugin stays active; only the configuration can
+/// turn off its listener.
 fn disabled(name: &str) -> String {
     match BUILT_IN.contains(&name) {
         true => format!(
@@ -161,7 +165,8 @@ fn asked_for(file: &Path) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// As an Erlang term, since others may read it. A folder that cannot be written keeps nothing, which harms nobody.
+/// Writes the list as an Erlang term, because other tools may read it. Errors are ignored, since
+/// the file does not affect what the broker runs.
 fn keep(file: &Path, names: &BTreeSet<String>) {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     if let Some(folder) = file.parent() {

@@ -1,4 +1,4 @@
-//! Policies and parameters.
+//! Commands for policies and runtime parameters.
 
 use management_api::api_path;
 use serde_json::{Map, Value, json};
@@ -33,7 +33,7 @@ pub(super) const VERBS: Verbs = &[
     ("list_global_parameters", list_global_parameters),
 ];
 
-/// Policies, or operator policies: the word in paths, and for people.
+/// Policies or operator policies, with the API path segment and the nouns used in messages.
 #[derive(Clone, Copy)]
 struct Sort {
     path: &'static str,
@@ -89,7 +89,7 @@ fn clear(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
 fn delete(shell: &Shell, path: &str) -> Result<()> {
     match shell.client()?.delete(path) {
         Ok(()) => Ok(()),
-        // rabbitmq: policies are parameters to its tools
+        // rabbitmq: its tools treat policies as parameters
         Err(error) if is_missing(&error) => {
             Err(Failure::new(UNAVAILABLE, "Parameter does not exist").next("list_policies"))
         }
@@ -110,8 +110,8 @@ fn show(asked: &Asked, policies: Vec<Value>) -> Result<()> {
     rows::show(asked, &with_json_as_text("definition", policies), &FIELDS)
 }
 
-/// Definitions and values are text that holds JSON.
-// rabbitmq: also where the rows are JSON
+/// Replaces a field, such as a definition or a value, by a string that holds its JSON.
+// rabbitmq: this also applies to `--formatter json`
 fn with_json_as_text(field: &str, mut rows: Vec<Value>) -> Vec<Value> {
     for row in &mut rows {
         row[field] = json!(row[field].to_string());

@@ -1,4 +1,4 @@
-//! Deeds on replica groups: the members of quorum queues, and who leads them.
+//! Commands that show and change the members and leaders of quorum queues.
 
 use management_api::api_path;
 use serde_json::{Value, json};
@@ -57,7 +57,7 @@ fn quorum_status(shell: &Shell, asked: &Asked) -> Result<()> {
     }
 }
 
-/// The path of a queue's group, with what is to be done there.
+/// Returns the API path of an operation on a queue's replica group.
 fn group_path(asked: &Asked, queue: &str, deed: &[&str]) -> String {
     let path = ["queues", "quorum", asked.vhost(), queue];
     api_path(path.into_iter().chain(deed.iter().copied()))

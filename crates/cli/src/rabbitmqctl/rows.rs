@@ -1,4 +1,4 @@
-//! Rows as the older tools print them: separated by tabs, or in the format asked for.
+//! Prints rows as RabbitMQ's tools do: separated by tabs, or in the format of `--formatter`.
 
 use serde_json::{Map, Value, json};
 
@@ -9,10 +9,10 @@ use crate::terminal::{print, print_data};
 
 use super::command_line::Asked;
 
-/// A column's name for the tool, and where its value is in the API's answer.
+/// A column's name in `rabbitmqctl`, and the path of its value in the API's response.
 pub(super) type Field = (&'static str, &'static str);
 
-/// The columns asked for, else the usual ones.
+/// Returns the columns named on the command line, or else `usual`.
 pub(super) fn chosen<'a>(
     asked: &Asked,
     known: &'a [Field],
@@ -111,8 +111,8 @@ fn objects<'a>(rows: &'a [Value], fields: &'a [&Field]) -> impl Iterator<Item = 
     })
 }
 
-/// A value as these tools put it into JSON: what is not set is an empty text, and a table is a list of names with
-/// their types.
+/// Converts a value to the JSON form of RabbitMQ's tools: null becomes an empty string, and a table
+/// becomes a list of `[name, type, value]`.
 fn typed(value: &Value) -> Value {
     match value {
         Value::Null => "".into(),
@@ -124,7 +124,7 @@ fn typed(value: &Value) -> Value {
     }
 }
 
-/// The AMQP type that a value of a table most likely had: the API tells values only.
+/// Guesses the AMQP type of a table value, because the API does not report types.
 fn type_name(value: &Value) -> &'static str {
     let fits = |number: i64| i32::try_from(number).is_ok();
     match value {
@@ -145,7 +145,7 @@ fn json_lines(rows: &[Value], fields: &[&Field]) -> String {
     format!("[\n{}\n]\n", objects.join("\n,"))
 }
 
-/// A value as these tools write it: lists and tables in Erlang's clothes.
+/// Formats a value as RabbitMQ's tools do, with lists and tables in Erlang syntax.
 pub(super) fn plain(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => String::new(),

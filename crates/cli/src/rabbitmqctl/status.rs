@@ -180,7 +180,7 @@ fn status_text(
     text
 }
 
-/// The parts of memory, the largest first.
+/// Formats the memory categories, largest first.
 fn breakdown(memory: &Value, unit: Unit) -> String {
     let mut parts: Vec<(&String, u64)> = memory
         .as_object()

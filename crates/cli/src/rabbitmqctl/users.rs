@@ -1,4 +1,4 @@
-//! Users and what they may do.
+//! Commands for users, their permissions and their limits.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -54,8 +54,8 @@ fn existing(client: &Client, user: &str) -> Result<Value> {
     find(client, user)?.ok_or_else(|| no_user(user))
 }
 
-/// Changes a user that is there, by way of definitions: a path to the user itself is closed where the
-/// tag `protected` is set.
+/// Updates an existing user through a definitions import, because the users endpoint refuses to
+/// change a user with the `protected` tag.
 fn change(client: &Client, mut found: Value, fields: Value) -> Result<()> {
     if let (Value::Object(user), Value::Object(fields)) = (&mut found, fields) {
         if fields.contains_key("password") {
@@ -68,11 +68,11 @@ fn change(client: &Client, mut found: Value, fields: Value) -> Result<()> {
     Ok(())
 }
 
-/// User and password; a missing password is read from standard input.
+/// Returns the user and password arguments. A missing password is read from standard input.
 fn user_and_password(asked: &Asked) -> Result<(&str, String)> {
     match asked.arguments() {
         [user] => match crate::commands::declare::read_secret("-")? {
-            // rabbitmq: nothing is changed
+            // rabbitmq: an empty password changes nothing
             none if none.is_empty() => Err(Failure::new(
                 DATA,
                 "Password is not provided via argument or stdin",
@@ -172,12 +172,12 @@ fn authenticate_user(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-/// Whether the broker would let the user in with this password.
+/// Returns whether the broker accepts this password for the user.
 pub(super) fn knows_password(shell: &Shell, user: &str, password: &str) -> Result<bool> {
     let client = shell.client()?.clone().with_credentials(user, password);
     match client.get("/api/whoami") {
         Ok(_) => Ok(true),
-        // Known, but without the tag of the HTTP API: the password was right.
+        // The password is correct, but the user has no tag that allows HTTP API access.
         Err(ClientError::Refused { ref error, .. }) if error == "not_authorised" => Ok(true),
         Err(ClientError::Refused { status: 401, .. }) => Ok(false),
         Err(error) => Err(error.into()),

@@ -1,4 +1,4 @@
-//! Virtual hosts.
+//! Commands for virtual hosts and their limits.
 
 use management_api::api_path;
 use serde_json::{Map, Value, json};
@@ -42,7 +42,7 @@ fn existing(shell: &Shell, vhost: &str) -> Result<Value> {
     }
 }
 
-/// The fields of a virtual host that options name.
+/// Returns the virtual host metadata that the options set.
 fn described(asked: &Asked) -> Map<String, Value> {
     let names = [
         ("description", "description"),
@@ -56,7 +56,7 @@ fn described(asked: &Asked) -> Map<String, Value> {
     given.collect()
 }
 
-// rabbitmq: adding one that is there is a success and changes nothing
+// rabbitmq: adding an existing vhost succeeds and changes nothing
 fn add_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
     let [vhost] = asked.exactly(["vhost"])?;
     asked.banner(&format!("Adding vhost \"{vhost}\" ..."));
@@ -65,7 +65,7 @@ fn add_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
         Ok(_) => Ok(()),
         Err(error) if is_missing(&error) => {
             client.put(&api_path(["vhosts", vhost]), &described(asked).into())?;
-            // rabbitmq: over HTTP whoever makes a vhost may use it, by this tool nobody may yet
+            // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
             let whoami = client.get("/api/whoami")?;
             let user = whoami["name"].as_str().unwrap_or_default();
             match client.delete(&api_path(["permissions", vhost, user])) {
@@ -103,7 +103,7 @@ fn list_vhosts(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &fetch(shell, "/api/vhosts")?, &fields)
 }
 
-/// What a virtual host is, for putting it back with a change.
+/// Returns the fields of a virtual host that an update must send again to preserve them.
 fn kept(found: &Value) -> Map<String, Value> {
     let fields = [
         "description",
@@ -169,7 +169,7 @@ fn unprotect(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-/// Virtual hosts do not stop by themselves here: there is nothing to start again.
+/// Only checks that the virtual host exists. Virtual hosts never stop on their own in this broker.
 fn restart_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!("Trying to restart vhost '{vhost}' ..."));

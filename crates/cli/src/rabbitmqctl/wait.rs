@@ -15,7 +15,8 @@ pub(super) fn await_startup(shell: &Shell, _: &Asked) -> Result<()> {
     until(shell, "the broker is ready", || is_ready(shell))
 }
 
-/// A PID file is not read: the broker writes none, so an existing one was left by RabbitMQ.
+/// Waits until the broker is ready, or the process given with `--pid` exits. A PID file is not
+/// read: the broker writes none, so an existing one was left by RabbitMQ.
 pub(super) fn wait(shell: &Shell, asked: &Asked) -> Result<()> {
     let Some(number) = asked.number::<i32>("pid")? else {
         return await_startup(shell, asked);
