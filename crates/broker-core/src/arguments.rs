@@ -1,8 +1,9 @@
-//! Arguments of queues and consumers: which exist for which type, which values they take, and how
-//! a redeclaration is compared with what exists.
+//! Validates the arguments of queues and consumers, and compares a redeclaration with the existing
+//! object.
 //!
-//! Every check is one row of a table. What the values mean is the knowledge of `policy`, which
-//! merges them into settings.
+//! The table `ARGUMENTS` has one row per queue argument: the queue types that support it and the
+//! values it accepts. The `policy` module interprets the values and merges them into a queue's
+//! settings. [`ConsumerArguments::parse`] handles the arguments of `basic.consume`.
 
 mod equivalence;
 
@@ -19,16 +20,17 @@ use crate::settings::{
 };
 use crate::term::{Binary, Term};
 
-/// The argument that names the type.
+/// The argument that selects the queue type.
 pub const QUEUE_TYPE: &str = "x-queue-type";
 
 /// The argument that names the dead-letter exchange.
 pub const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 
-/// The argument that says where a queue's leader is placed.
+/// The argument that selects where a queue's leader is placed.
 pub const QUEUE_LEADER_LOCATOR: &str = "x-queue-leader-locator";
 
-/// The older name of [`QUEUE_LEADER_LOCATOR`], for classic queues. Spring's anonymous queues send it.
+/// The older name of [`QUEUE_LEADER_LOCATOR`], for classic queues. Spring's anonymous queues send
+/// it.
 pub const QUEUE_MASTER_LOCATOR: &str = "x-queue-master-locator";
 
 const MESSAGE_TTL: &str = "x-message-ttl";
@@ -37,39 +39,40 @@ const PRIORITY: &str = "x-priority";
 const STREAM_OFFSET: &str = "x-stream-offset";
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
-/// How a value is checked.
+/// The values that an argument accepts.
 enum Check {
-    /// Any value at all.
+    /// Any value.
     Anything,
-    /// A truth value.
+    /// A boolean.
     Bool,
-    /// `x-dead-letter-routing-key`: a string of any bytes, beside an exchange.
+    /// For `x-dead-letter-routing-key`: a long string of any bytes. It requires
+    /// `x-dead-letter-exchange`.
     DeadLetterRoutingKey,
-    /// A whole number of at least 0.
+    /// An integer of at least 0.
     Count,
-    /// A leader locator.
+    /// The name of a leader locator.
     Locator,
-    /// 0…255.
+    /// An integer from 0 to 255.
     Priority,
-    /// A whole number of at least 1.
+    /// An integer of at least 1.
     Positive,
-    /// Milliseconds, 0…ten years.
+    /// Milliseconds, from 0 to ten years.
     Time,
-    /// Milliseconds, 1…ten years.
+    /// Milliseconds, from 1 to ten years.
     TimeNotZero,
-    /// The one storage version that exists.
+    /// The only supported storage version, 2.
     Version,
     /// A number from 1 to `RETRY_MULTIPLIER_MAX`.
     Multiplier,
-    /// 0…100.
+    /// An integer from 0 to 100.
     Percent,
-    /// A word that this accepts, for arguments that RabbitMQ does not have.
+    /// A string that the function accepts. For arguments that RabbitMQ does not have.
     OwnWord(fn(&str) -> bool),
-    /// A word that this accepts, else this fault.
+    /// A string that the function accepts. Any other string causes the given error.
     Word(fn(&str) -> bool, ArgumentFault),
 }
 
-/// An argument: for which types, and how it is checked.
+/// A queue argument, the queue types that support it, and its check.
 struct Argument {
     key: &'static str,
     kinds: &'static [QueueKind],
@@ -101,7 +104,7 @@ fn is_timeout_action(word: &str) -> bool {
     ConsumerTimeoutAction::parse(word).is_some()
 }
 
-/// In the order in which RabbitMQ checks and compares.
+/// The known queue arguments, in the order in which RabbitMQ checks and compares them.
 // rabbitmq docs: queues, optional arguments
 const ARGUMENTS: &[Argument] = &[
     argument("x-expires", BOTH, Check::TimeNotZero),
@@ -132,7 +135,7 @@ const ARGUMENTS: &[Argument] = &[
     argument("x-delivery-limit", QUORUM, Check::Anything),
     argument(CONSUMER_TIMEOUT, QUORUM, Check::Count),
     argument("x-consumer-disconnected-timeout", QUORUM, Check::Count),
-    // RabbitMQ has them for quorum queues only.
+    // RabbitMQ supports the delayed retry arguments on quorum queues only.
     argument("x-delayed-retry-type", BOTH, Check::Anything),
     argument("x-delayed-retry-min", BOTH, Check::Anything),
     argument("x-delayed-retry-max", BOTH, Check::Anything),
@@ -147,7 +150,7 @@ const ARGUMENTS: &[Argument] = &[
     ),
     argument("x-stream-max-segment-size-bytes", NEITHER, Check::Count),
     argument("x-stream-filter-size-bytes", NEITHER, Check::Count),
-    // Arguments of this broker.
+    // SluiceMQ extensions.
     argument("x-capacity", BOTH, Check::Count),
     argument("x-flow-resume-capacity", BOTH, Check::Count),
     argument("x-qpid-capacity", BOTH, Check::Count),
@@ -173,10 +176,10 @@ const ARGUMENTS: &[Argument] = &[
     ),
 ];
 
-/// The type that a declaration asks for, when nothing of it must be refused.
+/// Returns the queue type that a declaration asks for, or `default` if it names none.
 ///
 /// # Errors
-/// `InvalidArgument` for a word that is no type, `QueueTypeNotImplemented` for streams.
+/// `InvalidArgument` for an unknown type, `QueueTypeNotImplemented` for streams.
 pub(crate) fn queue_kind(
     arguments: &Table,
     default: QueueKind,
@@ -205,8 +208,8 @@ pub(crate) fn queue_kind(
     }
 }
 
-/// Checks the type of `x-dead-letter-exchange`, which comes before all other arguments and has an
-/// error text of its own.
+/// Checks that `x-dead-letter-exchange` is a string. This check precedes those of all other
+/// arguments and has its own error text.
 ///
 /// # Errors
 /// `InvalidArgumentType`.
@@ -226,8 +229,8 @@ pub(crate) fn check_dead_letter_exchange(
     }
 }
 
-/// Checks the arguments of a new queue: first the values of those that its type has, then that
-/// there is none of another type.
+/// Checks the arguments of a new queue: first the values of the arguments that its type supports,
+/// then that it has no argument of another queue type.
 ///
 /// # Errors
 /// `InvalidArgument`, `UnsupportedArgument`.
@@ -255,9 +258,9 @@ pub(crate) fn check_queue_arguments(
     }
 }
 
-/// The arguments that a redeclaration of this type is compared by, in order: the first that
-/// differs is told.
-// rabbitmq: a quorum queue's time to live is compared behind its type
+/// Returns the arguments that are compared when a queue of this type is redeclared. The order
+/// matters, because the refusal names the first one that differs.
+// rabbitmq: a quorum queue's message TTL is compared after its type
 pub(crate) fn compared_arguments(kind: QueueKind) -> impl Iterator<Item = &'static str> {
     let keys = move |is_late: bool| {
         ARGUMENTS
@@ -269,8 +272,8 @@ pub(crate) fn compared_arguments(kind: QueueKind) -> impl Iterator<Item = &'stat
     keys(false).chain(keys(true))
 }
 
-/// The argument, if any, for which release 0.1.0 refused a new queue that is valid now. A replay of
-/// that release's log must refuse it again.
+/// Returns the argument, if any, because of which release 0.1.0 refused a new queue that is valid
+/// now. A replay of that release's log must refuse the queue again.
 pub fn refused_by_first_release(arguments: &Table) -> Option<&'static str> {
     let key = arguments.get(DEAD_LETTER_ROUTING_KEY);
     if key.is_some_and(|key| key.as_str().is_none()) {
@@ -281,7 +284,7 @@ pub fn refused_by_first_release(arguments: &Table) -> Option<&'static str> {
         .then_some(QUEUE_MASTER_LOCATOR)
 }
 
-/// The leader locator among a queue's arguments. The newer name wins.
+/// Returns the leader locator argument. The newer name takes precedence.
 pub(crate) fn locator(arguments: &Table) -> Option<&Value> {
     arguments
         .get(QUEUE_LEADER_LOCATOR)
@@ -395,21 +398,22 @@ fn foreign(key: &str, kind: QueueKind, queue: &QueueName, vhost: &VhostName) -> 
     }
 }
 
-/// What the arguments of `basic.consume` say.
+/// The parsed arguments of `basic.consume`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerArguments {
-    /// Higher ones are served first; 0 when not said.
+    /// Consumers with a higher priority are served first. The default is 0.
     pub priority: i64,
-    /// Longest time that a delivery may stay unacknowledged, in milliseconds.
+    /// The longest time that a delivery may stay unacknowledged, in milliseconds.
     pub timeout_ms: Option<u64>,
 }
 
 impl ConsumerArguments {
-    /// Understands the arguments of `basic.consume` on a queue of this type; unknown ones are
+    /// Parses the arguments of `basic.consume` for a queue of this type. Unknown arguments are
     /// ignored.
     ///
     /// # Errors
-    /// `InvalidArgument`, and `UnsupportedArgument` for a timeout on a classic queue or an offset.
+    /// `InvalidArgument`, and `UnsupportedArgument` for a timeout on a classic queue or for a
+    /// stream offset.
     // rabbitmq docs: consumers, priority and acknowledgement timeout
     pub fn parse(
         arguments: &Table,
@@ -442,7 +446,7 @@ impl ConsumerArguments {
     }
 }
 
-/// A value as error texts show it: the bare text, number or word.
+/// Formats a value for an error text. Strings, numbers and booleans appear without quotes or type.
 pub(crate) fn show_value(value: &Value) -> String {
     if let Some(bytes) = value.as_bytes() {
         return String::from_utf8_lossy(bytes).into_owned();
@@ -460,7 +464,8 @@ pub(crate) fn show_value(value: &Value) -> String {
     }
 }
 
-/// Arrays and tables with the type of each value: `[{signedint,1}]`, `[{<<"key">>,bool,true}]`.
+/// Formats arrays and tables with the type of each value: `[{signedint,1}]`,
+/// `[{<<"key">>,bool,true}]`.
 fn with_types(value: &Value) -> String {
     let entry = |value: &Value| format!("{},{}", value.type_name(), with_types(value));
     match value {

@@ -1,7 +1,10 @@
-//! Definitions: the topology as RabbitMQ's tools write it to files and read it back.
+//! Definitions: the topology in the form that RabbitMQ's tools export to files and import.
 //!
-//! The shapes are RabbitMQ's, field names and order included. Export reads the metadata, import
-//! gives changes to apply; neither touches anything. Knows no format: the shells bring theirs.
+//! The types mirror RabbitMQ's, including the names and the order of the fields.
+//! [`Definitions::of_cluster`] and [`Definitions::of_vhost`] export from the metadata.
+//! [`Definitions::plan`] and [`Definitions::plan_in`] return the changes of an import, which the
+//! caller applies while it updates an [`ImportProgress`]. Nothing here modifies the metadata, and
+//! the caller chooses the serialization format.
 
 mod export;
 mod import;
@@ -21,85 +24,85 @@ use crate::policy::PolicyForm;
 use crate::refusal::ResourceKind;
 use crate::term::Term;
 
-/// The definitions of a cluster, or of one vhost. Sections that are `None` are left out.
+/// The definitions of a cluster or of one vhost. Sections that are `None` are not serialized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Definitions {
-    /// The level of RabbitMQ that wrote them.
+    /// The RabbitMQ version of the exporting broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rabbit_version: Option<String>,
-    /// The same again, as newer files have it.
+    /// The same version, under the key that newer files use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rabbitmq_version: Option<String>,
-    /// The program that wrote them.
+    /// The name of the exporting program.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub product_name: Option<String>,
-    /// Its version.
+    /// The version of the exporting program.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub product_version: Option<String>,
     /// `cluster` or `single_virtual_host`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rabbitmq_definition_format: Option<String>,
-    /// The cluster that they come from.
+    /// The name of the exported cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub original_cluster_name: Option<String>,
-    /// The vhost that they come from, when they are of one.
+    /// The name of the exported vhost, in a single-vhost export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub original_vhost_name: Option<VhostName>,
-    /// For people who open the file.
+    /// A description of the file for human readers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explanation: Option<String>,
-    /// Of the one vhost.
+    /// The vhost's description, in a single-vhost export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<Box<str>>,
-    /// Of the one vhost.
+    /// The vhost's metadata, in a single-vhost export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<VhostMetadata>,
-    /// Of the one vhost.
+    /// The vhost's limits, in a single-vhost export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limits: Option<Term>,
-    /// What users may do.
+    /// The permissions of users in vhosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Vec<PermissionDefinition>>,
-    /// All but the standard ones.
+    /// All exchanges except the standard ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exchanges: Option<Vec<ExchangeDefinition>>,
-    /// Vhosts.
+    /// The vhosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vhosts: Option<Vec<VhostDefinition>>,
-    /// Users, with hashes of their passwords.
+    /// The users, with their password hashes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<Vec<UserDefinition>>,
-    /// Parameters of the cluster.
+    /// The cluster-wide parameters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub global_parameters: Option<Vec<GlobalParameterDefinition>>,
-    /// Parameters, limits of vhosts and operator policies.
+    /// Runtime parameters, vhost limits and operator policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parameters: Option<Vec<ParameterDefinition>>,
-    /// Policies.
+    /// The policies, without the operator policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policies: Option<Vec<PolicyDefinition>>,
-    /// What users may do with keys.
+    /// The topic permissions of users.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic_permissions: Option<Vec<TopicPermissionDefinition>>,
-    /// All but exclusive ones.
+    /// All queues except exclusive ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queues: Option<Vec<QueueDefinition>>,
-    /// All but the implicit ones.
+    /// All bindings except the implicit ones of the default exchange.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bindings: Option<Vec<BindingDefinition>>,
 }
 
-/// Who writes definitions, for their head.
+/// Identifies the exporting broker in the header fields of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exporter {
-    /// The level of RabbitMQ that is spoken.
+    /// The RabbitMQ version that the broker is compatible with.
     pub rabbitmq_version: String,
-    /// The program.
+    /// The name of the program.
     pub product_name: String,
-    /// Its version.
+    /// The version of the program.
     pub product_version: String,
-    /// The cluster.
+    /// The name of the cluster.
     pub cluster_name: String,
 }
 
@@ -107,94 +110,94 @@ pub struct Exporter {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UserDefinition {
-    /// Name.
+    /// The user name.
     pub name: Box<str>,
-    /// Base64 of salt and hash; empty for no password.
+    /// The salt and hash in Base64, or empty if the user has no password.
     pub password_hash: Box<str>,
-    /// `rabbit_password_hashing_sha256` when missing.
+    /// The hashing algorithm. The default is `rabbit_password_hashing_sha256`.
     pub hashing_algorithm: Option<Box<str>>,
-    /// A password in the clear, as definitions written by hand may hold it; never exported. See
+    /// A plaintext password, which hand-written definitions may contain. It is never exported. See
     /// [`Definitions::hash_passwords`].
     #[serde(skip_serializing)]
     pub password: Option<Box<str>>,
-    /// A list, or in older files a string with commas.
+    /// The user's tags: a list, or in older files a comma-separated string.
     pub tags: Option<Term>,
-    /// Limits.
+    /// The user's limits.
     pub limits: Option<Term>,
 }
 
-/// A vhost. Older files have the fields of `metadata` beside it.
+/// A vhost. Older files have the fields of `metadata` at the top level.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VhostDefinition {
-    /// Name.
+    /// The vhost name.
     pub name: Box<str>,
-    /// Limits: a map, or in older files an empty list.
+    /// The vhost's limits: a map, or in older files an empty list.
     pub limits: Option<Term>,
-    /// What an operator says of it.
+    /// The description, tags and settings of the vhost.
     pub metadata: VhostMetadata,
-    /// As in older files.
+    /// The description, where older files have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<Box<str>>,
-    /// As in older files.
+    /// The tags, where older files have them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tags: Option<Term>,
-    /// As in older files.
+    /// The default queue type, where older files have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_queue_type: Option<Box<str>>,
 }
 
 impl VhostDefinition {
-    /// The type of queues that name none, as it is written.
+    /// Returns the unparsed default queue type, preferring the one in `metadata`.
     fn queue_type(&self) -> Option<&str> {
         let named = self.metadata.default_queue_type.as_deref();
         named.or(self.default_queue_type.as_deref())
     }
 }
 
-/// What an operator says of a vhost.
+/// The description, tags and settings of a vhost.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VhostMetadata {
-    /// For people.
+    /// A free-form description.
     pub description: Option<Box<str>>,
-    /// For people.
+    /// Free-form tags.
     pub tags: Option<Term>,
-    /// The type of queues that do not name one.
+    /// The type of queues that are declared without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_queue_type: Option<Box<str>>,
-    /// Not deleted while this is set.
+    /// Whether deleting the vhost is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protected_from_deletion: Option<bool>,
 }
 
-/// A permission record.
+/// The permissions of a user in a vhost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PermissionDefinition {
-    /// Whose.
+    /// The user.
     pub user: UserName,
-    /// Where.
+    /// The vhost.
     pub vhost: VhostName,
-    /// Pattern.
+    /// The pattern of the configure permission.
     pub configure: Box<str>,
-    /// Pattern.
+    /// The pattern of the write permission.
     pub write: Box<str>,
-    /// Pattern.
+    /// The pattern of the read permission.
     pub read: Box<str>,
 }
 
-/// A topic permission record.
+/// The permissions of a user for the routing keys of a topic exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPermissionDefinition {
-    /// Whose.
+    /// The user.
     pub user: UserName,
-    /// Where.
+    /// The vhost.
     pub vhost: VhostName,
-    /// Of which exchange.
+    /// The exchange.
     pub exchange: ExchangeName,
-    /// Pattern.
+    /// The pattern of the keys that the user may publish with.
     pub write: Box<str>,
-    /// Pattern.
+    /// The pattern of the keys that the user may bind with.
     pub read: Box<str>,
 }
 
@@ -203,19 +206,19 @@ pub struct TopicPermissionDefinition {
 pub struct ParameterDefinition {
     /// The value.
     pub value: Term,
-    /// Its vhost; left out in definitions of one.
+    /// The vhost. A single-vhost export omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<VhostName>,
-    /// Whose it is.
+    /// The component that the parameter belongs to.
     pub component: Box<str>,
-    /// Its name.
+    /// The parameter name.
     pub name: Box<str>,
 }
 
-/// A parameter of the cluster.
+/// A cluster-wide parameter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GlobalParameterDefinition {
-    /// Its name.
+    /// The parameter name.
     pub name: Box<str>,
     /// The value.
     pub value: Term,
@@ -224,10 +227,10 @@ pub struct GlobalParameterDefinition {
 /// A policy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PolicyDefinition {
-    /// Its vhost; left out in definitions of one.
+    /// The vhost. A single-vhost export omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<VhostName>,
-    /// What it says.
+    /// The name, pattern, priority and other fields of the policy.
     #[serde(flatten)]
     pub form: PolicyForm,
 }
@@ -235,21 +238,21 @@ pub struct PolicyDefinition {
 /// A queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct QueueDefinition {
-    /// Name.
+    /// The queue name.
     pub name: QueueName,
-    /// Its vhost; left out in definitions of one.
+    /// The vhost. A single-vhost export omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<VhostName>,
-    /// Outlives a restart.
+    /// Whether the queue survives a restart.
     #[serde(default = "durable")]
     pub durable: bool,
-    /// Its type.
+    /// The queue type.
     #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<Box<str>>,
-    /// Deleted with its last consumer.
+    /// Whether the queue is deleted when its last consumer is gone.
     #[serde(default)]
     pub auto_delete: bool,
-    /// A map.
+    /// The arguments, as a map.
     #[serde(default = "empty_map")]
     pub arguments: Term,
 }
@@ -257,24 +260,24 @@ pub struct QueueDefinition {
 /// An exchange.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ExchangeDefinition {
-    /// Name.
+    /// The exchange name.
     pub name: ExchangeName,
-    /// Its vhost; left out in definitions of one.
+    /// The vhost. A single-vhost export omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<VhostName>,
-    /// Its type.
+    /// The exchange type.
     #[serde(rename = "type")]
     pub kind: Box<str>,
-    /// Outlives a restart.
+    /// Whether the exchange is durable.
     #[serde(default = "durable")]
     pub durable: bool,
-    /// Deleted with its last binding.
+    /// Whether the exchange is deleted when its last binding is removed.
     #[serde(default)]
     pub auto_delete: bool,
-    /// Not for publishers.
+    /// Whether publishing directly to the exchange is refused.
     #[serde(default)]
     pub internal: bool,
-    /// A map.
+    /// The arguments, as a map.
     #[serde(default = "empty_map")]
     pub arguments: Term,
 }
@@ -282,24 +285,24 @@ pub struct ExchangeDefinition {
 /// A binding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BindingDefinition {
-    /// The exchange that messages come from.
+    /// The source exchange.
     pub source: ExchangeName,
-    /// Its vhost; left out in definitions of one.
+    /// The vhost. A single-vhost export omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<VhostName>,
-    /// Where they go.
+    /// The name of the destination queue or exchange.
     pub destination: Box<str>,
-    /// What that is.
+    /// Whether the destination is a queue or an exchange.
     pub destination_type: ResourceKind,
     /// The binding key.
     #[serde(default)]
     pub routing_key: Box<str>,
-    /// A map.
+    /// The arguments, as a map.
     #[serde(default = "empty_map")]
     pub arguments: Term,
 }
 
-/// Definitions hold what outlives a restart.
+/// The default of `durable`: definitions describe objects that survive a restart.
 // rabbitmq: definitions without the field
 fn durable() -> bool {
     true

@@ -1,7 +1,8 @@
-//! The types of exchange: their names, which arguments they take, and which bindings.
+//! Exchange types: their names, and the arguments and bindings that each type accepts.
 //!
-//! How each type finds its targets is in the files below. This one knows no vhost and no queue
-//! but by the words that its checks need.
+//! [`ExchangeKind`] lists the types. The submodules implement their routing: `table` holds the
+//! bindings of one exchange and delegates to `topic`, `headers` and `hash`. The crate's `router`
+//! follows a message across exchanges.
 
 pub(crate) mod hash;
 pub(crate) mod headers;
@@ -15,13 +16,13 @@ use crate::arguments::show_value;
 use crate::refusal::{BindingFault, ExchangeArgumentFault, Refusal};
 use crate::settings::QueueKind;
 
-/// Messages that a recent-history exchange keeps when nothing says otherwise.
+/// The default number of messages that a recent-history exchange keeps.
 pub const RECENT_HISTORY_LENGTH_DEFAULT: u32 = 20;
 
-/// Most messages that a recent-history exchange may be asked to keep.
+/// The maximum value of `x-recent-history-length`.
 pub const RECENT_HISTORY_LENGTH_MAX: u32 = 10_000;
 
-/// The argument (and policy key) that names the exchange for what is not routed.
+/// The argument and policy key that names the exchange for unroutable messages.
 pub const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 
 const DELAYED_TYPE: &str = "x-delayed-type";
@@ -29,40 +30,41 @@ const HASH_HEADER: &str = "hash-header";
 const HASH_PROPERTY: &str = "hash-property";
 const RECENT_HISTORY_LENGTH: &str = "x-recent-history-length";
 
-/// How an exchange finds the targets of a message.
+/// The type of an exchange, which determines how it selects the destinations of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ExchangeKind {
-    /// Binding key equals routing key.
+    /// Routes to the bindings whose key equals the routing key.
     Direct,
-    /// Every binding.
+    /// Routes to all bindings.
     Fanout,
-    /// Binding key with wildcards matches routing key.
+    /// Routes to the bindings whose key, which may contain wildcards, matches the routing key.
     Topic,
-    /// Binding arguments match message headers.
+    /// Routes to the bindings whose arguments match the message headers.
     Headers,
-    /// One of the bound, weighted, chosen by a hash; few move when the bound change.
+    /// Routes to one weighted destination chosen by a hash. Few keys move when the bindings change.
     #[serde(rename = "x-consistent-hash")]
     ConsistentHash,
-    /// One of the bound, chosen by a hash modulo their number.
+    /// Routes to one destination, chosen by a hash modulo the number of destinations.
     #[serde(rename = "x-modulus-hash")]
     ModulusHash,
-    /// One of the bound, at random.
+    /// Routes to one random destination.
     #[serde(rename = "x-random")]
     Random,
-    /// One of the bound queues on the publisher's node, at random.
+    /// Routes to one random bound queue on the publisher's node.
     #[serde(rename = "x-local-random")]
     LocalRandom,
-    /// A fanout that remembers.
+    /// Routes like a fanout exchange, and keeps the most recent messages.
     #[serde(rename = "x-recent-history")]
     RecentHistory,
-    /// Any other type, after the delay that the message names.
+    /// Holds a message for the delay in its header, then routes it like another type.
     #[serde(rename = "x-delayed-message")]
     DelayedMessage,
 }
 
-/// Words that RabbitMQ calls invalid as types, where it calls others unknown: those that its program uses for
-/// something else. Clients tell the two texts apart; these are the words that they try.
+/// The names that RabbitMQ reports as an "invalid" exchange type rather than an "unknown" one,
+/// because its code uses them for something else. Clients distinguish the two texts, and these are
+/// the names that they try.
 const WORDS_OF_OTHERS: &[&str] = &[
     "",
     "a",
@@ -102,7 +104,7 @@ const WORDS_OF_OTHERS: &[&str] = &[
 ];
 
 impl ExchangeKind {
-    /// All types, in the order of their names.
+    /// All types, ordered by name.
     pub const ALL: [ExchangeKind; 10] = [
         ExchangeKind::Direct,
         ExchangeKind::Fanout,
@@ -116,7 +118,7 @@ impl ExchangeKind {
         ExchangeKind::RecentHistory,
     ];
 
-    /// The type's name in `exchange.declare`.
+    /// Returns the type's name in `exchange.declare`.
     pub fn name(self) -> &'static str {
         match self {
             ExchangeKind::Direct => "direct",
@@ -132,10 +134,11 @@ impl ExchangeKind {
         }
     }
 
-    /// The type of this name.
+    /// Parses the name of an exchange type.
     ///
     /// # Errors
-    /// `UnknownExchangeType`, or `InvalidExchangeType` for words that mean something else.
+    /// `UnknownExchangeType`, or `InvalidExchangeType` for the names that RabbitMQ reports that
+    /// way.
     pub fn parse(name: &str) -> Result<Self, Refusal> {
         if let Some(kind) = Self::ALL.into_iter().find(|kind| kind.name() == name) {
             return Ok(kind);
@@ -147,7 +150,8 @@ impl ExchangeKind {
         })
     }
 
-    /// The type that messages are routed by: the delayed type's is in its arguments.
+    /// Returns the type that routes the messages: the one in `x-delayed-type` for a delayed
+    /// exchange, otherwise `self`.
     pub fn routing_kind(self, arguments: &Table) -> ExchangeKind {
         if self != ExchangeKind::DelayedMessage {
             return self;
@@ -162,9 +166,9 @@ impl ExchangeKind {
 
 /// Why the arguments of an exchange are refused.
 pub(crate) enum ArgumentProblem {
-    /// A refusal that needs no context.
+    /// A complete refusal.
     Refused(Refusal),
-    /// A fault of the arguments.
+    /// An invalid argument. The caller adds the exchange and vhost to build the refusal.
     Fault(ExchangeArgumentFault),
 }
 
@@ -205,10 +209,10 @@ fn delayed_type(arguments: &Table) -> Result<ExchangeKind, ArgumentProblem> {
     }
 }
 
-/// How many messages a recent-history exchange keeps.
+/// Returns how many messages a recent-history exchange with these arguments keeps.
 ///
 /// # Errors
-/// The length is no positive integer, or beyond the bound.
+/// The length is not a positive integer, or exceeds [`RECENT_HISTORY_LENGTH_MAX`].
 pub fn recent_history_length(arguments: &Table) -> Result<u32, ExchangeArgumentFault> {
     let Some(value) = arguments.get(RECENT_HISTORY_LENGTH) else {
         return Ok(RECENT_HISTORY_LENGTH_DEFAULT);
@@ -226,13 +230,13 @@ pub fn recent_history_length(arguments: &Table) -> Result<u32, ExchangeArgumentF
     }
 }
 
-/// What a consistent-hash exchange hashes.
+/// The part of a message that a consistent-hash exchange hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum HashSource {
     /// The routing key.
     #[default]
     RoutingKey,
-    /// The header of this name.
+    /// The header with this name.
     Header(Box<str>),
     /// The `message_id` property.
     MessageId,
@@ -265,8 +269,8 @@ impl HashSource {
     }
 }
 
-/// Checks a binding from an exchange that routes by `kind`. `queue` is the destination's type,
-/// when it is a queue.
+/// Checks a binding whose source exchange routes like `kind`. `queue` is the type of the
+/// destination queue, or `None` if the destination is an exchange.
 pub(crate) fn check_binding(
     kind: ExchangeKind,
     key: &str,

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A queue for its whole life: a name that is declared again gets another id.
+/// Identifies a queue for its whole lifetime. A queue that is deleted and declared again gets a new
+/// id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct QueueId(pub u64);
@@ -15,12 +16,12 @@ impl fmt::Display for QueueId {
     }
 }
 
-/// A client connection. Unique in the cluster; given by the broker.
+/// Identifies a client connection. The broker assigns it, and it is unique in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ConnectionId(pub u64);
 
-/// A node of the cluster. Given by the broker; 0 where there is one node only.
+/// Identifies a node of the cluster. The broker assigns it. A standalone node is 0.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]

@@ -1,8 +1,12 @@
-//! The rules of the broker, pure and deterministic.
+//! The rules of the broker, as pure and deterministic code.
 //!
-//! Time is an argument, effects come back as values. This crate knows names, exchanges and
-//! routing, queues, channels, policies, permissions, limits and metadata. It must not know a
-//! clock, randomness, I/O, async, YAML, JSON or frames: of `amqp` it uses values and properties.
+//! The crate covers names, exchanges and routing, queues, channels, policies, permissions, limits
+//! and metadata. Functions receive the time as an argument and return their effects as values. The
+//! crate must not use a clock, randomness, I/O, async, YAML, JSON or frames. From `amqp` it uses
+//! only values and properties.
+//!
+//! Start with [`metadata`] for the topology, [`router`] for the path from an exchange to queues,
+//! and [`queue`] for the queue state machine. [`Refusal`] is the error type.
 
 pub mod arguments;
 pub mod channel;

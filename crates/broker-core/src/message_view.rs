@@ -4,26 +4,26 @@ use std::cell::OnceCell;
 
 use amqp::{Properties, Table};
 
-/// What bindings can look at beside the key.
+/// The message properties, other than the routing key, that routing can depend on.
 pub trait MessageView {
-    /// The headers, decoded on first use; `None` when the message has none.
+    /// Returns the headers, decoded on first use, or `None` if the message has none.
     fn headers(&self) -> Option<&Table>;
-    /// The `message_id` property.
+    /// Returns the `message_id` property.
     fn message_id(&self) -> Option<&[u8]>;
-    /// The `correlation_id` property.
+    /// Returns the `correlation_id` property.
     fn correlation_id(&self) -> Option<&[u8]>;
-    /// The `timestamp` property, in seconds.
+    /// Returns the `timestamp` property, in seconds.
     fn timestamp(&self) -> Option<u64>;
 }
 
-/// A property block whose headers are decoded when somebody asks, once.
+/// A view of encoded properties that decodes the headers once, on first use.
 pub struct LazyMessage<'a> {
     properties: Properties<'a>,
     headers: OnceCell<Option<Table>>,
 }
 
 impl<'a> LazyMessage<'a> {
-    /// Looks at a block that has been validated.
+    /// Wraps properties that have already been validated.
     pub fn new(properties: Properties<'a>) -> Self {
         Self {
             properties,
@@ -74,7 +74,7 @@ impl MessageView for NoMessage {
     }
 }
 
-/// A message that is nothing but headers.
+/// Treats a table as a message with these headers and no other properties.
 impl MessageView for Table {
     fn headers(&self) -> Option<&Table> {
         Some(self)

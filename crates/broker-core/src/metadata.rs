@@ -1,8 +1,18 @@
-//! The topology and everything an operator says, as one pure value with one door.
+//! The metadata of a cluster as one pure value: vhosts, exchanges, queues, bindings, users,
+//! permissions, policies, parameters, limits and nodes.
 //!
-//! `apply` is deterministic: the same changes in the same order give the same value on every node,
-//! and a refused change leaves it as it was. What followed comes back as events. Knows no clock,
-//! no log and no queue contents; the broker acts on the events.
+//! [`Metadata`] is a replicated state machine. Every modification is a [`MetadataChange`], which
+//! the broker writes to a log and passes to [`Metadata::apply`]. A change carries everything that
+//! is not deterministic, such as generated names and current message counts, and `apply` uses no
+//! clock, I/O or queue contents. The same changes in the same order therefore produce the same
+//! value on every node and in every replay.
+//!
+//! A change is validated before it modifies anything, so a refused change leaves the value as it
+//! was. [`Metadata::check`] runs only the validation. An accepted change returns a list of
+//! [`MetadataEvent`]s, on which the broker acts, for example by starting a queue or closing the
+//! connections of a deleted user.
+//!
+//! [`Metadata::snapshot`] and [`Metadata::restore`] convert to and from the stored form.
 
 mod apply;
 mod binding;
@@ -63,73 +73,74 @@ use crate::refusal::{Refusal, Result};
 use crate::settings::{QueueKind, QueueSettings, QuorumDefaults};
 use crate::term::Term;
 
-/// What holds for the whole cluster when nothing narrower says otherwise. The shell reads it from
-/// the operator's settings and proposes it as a change, so that all nodes go by the same.
+/// Cluster-wide defaults and limits, which apply unless a more specific setting overrides them. The
+/// server reads them from its configuration and proposes them as a change, so that all nodes use
+/// the same values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Defaults {
-    /// For quorum queues.
+    /// The default settings of quorum queues.
     pub quorum: QuorumDefaults,
-    /// The type of queues that do not name one.
+    /// The type of queues that are declared without one.
     pub queue_kind: QueueKind,
-    /// Most queues of the cluster.
+    /// The maximum number of queues in the cluster.
     pub queue_limit: Option<u64>,
-    /// Most exchanges of the cluster.
+    /// The maximum number of exchanges in the cluster.
     pub exchange_limit: Option<u64>,
-    /// Most vhosts.
+    /// The maximum number of vhosts.
     pub vhost_limit: Option<u64>,
     /// Whether an existing quorum queue may be redeclared as a classic one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relaxed_redeclaration: bool,
 }
 
-/// The whole topology.
+/// The complete metadata of a cluster or a standalone node.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(try_from = "MetadataSnapshot")]
 pub struct Metadata {
     defaults: Defaults,
     vhosts: BTreeMap<VhostName, Vhost>,
     users: BTreeMap<UserName, User>,
-    /// By user, then vhost.
+    /// Indexed by user, then by vhost.
     permissions: BTreeMap<UserName, BTreeMap<VhostName, UserPermissions>>,
     global_parameters: BTreeMap<Box<str>, Term>,
     roster: Roster,
-    /// Where each queue is.
+    /// The queues of all vhosts, by id.
     queues: FxHashMap<QueueId, Arc<QueueRecord>>,
     /// The exclusive queues of each connection.
     owned: FxHashMap<ConnectionId, BTreeSet<QueueId>>,
-    /// How many queues each user has declared that are still there; none is 0.
+    /// The number of existing queues that each user has declared. Users with none have no entry.
     declared: FxHashMap<UserName, u64>,
-    /// Exchanges of all vhosts.
+    /// The number of exchanges in all vhosts.
     exchange_count: usize,
-    /// Bindings of all vhosts.
+    /// The number of bindings in all vhosts.
     binding_count: usize,
-    /// Given to the next queue.
+    /// The id of the next queue or delay store.
     next_queue: u64,
-    /// Given to the next binding.
+    /// The sequence number of the next binding.
     next_binding: u64,
     version: u64,
     permission_version: u64,
-    /// Settings of queues without arguments and policies, by type.
+    /// The settings of queues without arguments and policies, by queue type.
     plain_settings: PlainSettings,
 }
 
-/// A user with the limits.
+/// A user's record and limits.
 #[derive(Clone, Debug, Default)]
 struct User {
     record: UserRecord,
     limits: Limits,
 }
 
-/// What a user may do in one vhost.
+/// The permissions of one user in one vhost.
 #[derive(Clone, Debug, Default)]
 struct UserPermissions {
-    /// `None` is no access to the vhost.
+    /// `None` means that the user has no access to the vhost.
     record: Option<PermissionRecord>,
     topics: BTreeMap<ExchangeName, TopicPermissionRecord>,
 }
 
-/// One value for the many queues that nobody configured.
+/// The settings that all queues without arguments, policies and vhost defaults share.
 #[derive(Clone, Debug, Default)]
 struct PlainSettings {
     classic: Arc<QueueSettings>,
@@ -147,7 +158,7 @@ impl PlainSettings {
 }
 
 impl Metadata {
-    /// A topology without a vhost and without a user.
+    /// Creates metadata without vhosts and users.
     pub fn new(defaults: Defaults) -> Self {
         Self {
             defaults,
@@ -156,28 +167,28 @@ impl Metadata {
         }
     }
 
-    /// Grows with every change that changed anything.
+    /// Returns a counter that increases with every change that produces an event.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Grows when a user, a permission or a vhost changes: verdicts of `check_access` may be kept
-    /// until then.
+    /// Returns a counter that increases when a user or a permission changes, or a vhost is created
+    /// or deleted. Results of `check_access` may be cached until then.
     pub fn permission_version(&self) -> u64 {
         self.permission_version
     }
 
-    /// What holds for the whole cluster.
+    /// Returns the cluster-wide defaults and limits.
     pub fn defaults(&self) -> &Defaults {
         &self.defaults
     }
 
-    /// The vhosts, by name.
+    /// Returns the vhosts, ordered by name.
     pub fn vhosts(&self) -> impl Iterator<Item = &Vhost> {
         self.vhosts.values()
     }
 
-    /// A vhost.
+    /// Returns the vhost with this name.
     ///
     /// # Errors
     /// `VhostNotFound`.
@@ -197,27 +208,27 @@ impl Metadata {
             })
     }
 
-    /// A queue by its id.
+    /// Returns the queue with this id.
     pub fn queue_by_id(&self, queue: QueueId) -> Option<&Arc<QueueRecord>> {
         self.queues.get(&queue)
     }
 
-    /// All queues, in no particular order.
+    /// Returns all queues, in no particular order.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<QueueRecord>> {
         self.queues.values()
     }
 
-    /// How many queues there are.
+    /// Returns the number of queues.
     pub fn queue_count(&self) -> usize {
         self.queues.len()
     }
 
-    /// How many exchanges there are, the standard ones included.
+    /// Returns the number of exchanges, including the standard ones.
     pub fn exchange_count(&self) -> usize {
         self.exchange_count
     }
 
-    /// How many bindings there are, the default exchange's implicit ones excluded.
+    /// Returns the number of bindings, excluding the implicit ones of the default exchange.
     pub fn binding_count(&self) -> usize {
         self.binding_count
     }
@@ -230,7 +241,7 @@ fn check_name_length(what: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Refuses to make one more of what the table holds already.
+/// Refuses to add an object of which there are already `max`.
 fn check_room(what: &str, count: usize, max: usize) -> Result<()> {
     if count >= max {
         return Err(Refusal::TableFull {

@@ -1,4 +1,5 @@
-//! The names of the field as types. Cheap to clone; compared and hashed by their text.
+//! Typed names of vhosts, exchanges, queues, consumers and users. They are cheap to clone, and are
+//! compared and hashed by their text.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,12 +15,13 @@ macro_rules! name {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Takes the text as it is; bounds (255 bytes) are held by the wire format.
+            /// Wraps the text without validating it. The wire format enforces the limit of 255
+            /// bytes.
             pub fn new(text: impl AsRef<str>) -> Self {
                 Self(Arc::from(text.as_ref()))
             }
 
-            /// The text.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -57,12 +59,12 @@ macro_rules! name {
     };
 }
 
-/// Longest name or key, in bytes: what a short string of the wire holds.
+/// The maximum length of a name or key, in bytes. This is the capacity of an AMQP short string.
 // amqp 4.2.5.3
 pub const NAME_BYTES_MAX: usize = 255;
 
 impl ExchangeName {
-    /// The name that a client wrote, without line ends.
+    /// Creates a name from client input, removing CR and LF characters.
     // rabbitmq: CR and LF are removed from exchange and queue names
     pub fn cleaned(text: &str) -> Self {
         Self::new(without_line_ends(text))
@@ -70,7 +72,7 @@ impl ExchangeName {
 }
 
 impl QueueName {
-    /// The name that a client wrote, without line ends.
+    /// Creates a name from client input, removing CR and LF characters.
     // rabbitmq: CR and LF are removed from exchange and queue names
     pub fn cleaned(text: &str) -> Self {
         Self::new(without_line_ends(text))
@@ -85,23 +87,23 @@ fn without_line_ends(text: &str) -> Cow<'_, str> {
 }
 
 name!(
-    /// A virtual host.
+    /// The name of a virtual host.
     VhostName
 );
 name!(
-    /// An exchange within its vhost; empty for the default exchange.
+    /// The name of an exchange within its vhost. The default exchange has the empty name.
     ExchangeName
 );
 name!(
-    /// A queue within its vhost.
+    /// The name of a queue within its vhost.
     QueueName
 );
 name!(
-    /// A consumer within its channel.
+    /// The tag that identifies a consumer within its channel.
     ConsumerTag
 );
 name!(
-    /// A user of the broker.
+    /// The name of a user.
     UserName
 );
 

@@ -1,7 +1,8 @@
-//! Regular expressions of policies and permissions: unanchored, compiled once when they are set.
+//! The regular expressions of policies and permissions. They are unanchored, and are compiled once,
+//! when they are set.
 //!
-//! Text and compiled form are one value, so nothing downstream needs a cache of expressions.
-//! Only the text is stored: an empty one means everything in a policy and nothing in a permission.
+//! A [`Pattern`] holds both the text and the compiled form, so its users need no cache. Only the
+//! text is stored. An empty pattern matches everything in a policy and nothing in a permission.
 
 mod analysis;
 mod program;
@@ -14,7 +15,7 @@ use program::Program;
 pub use program::{BACKTRACK_STEPS_MAX, SLOW_MATCH_STEPS, WHOLE_PATTERN_BYTES_MAX, on_step_limit};
 pub(crate) use program::{backtracks, check_size, is_slow_on};
 
-/// Longest pattern, in bytes.
+/// The maximum length of a pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 4096;
 
 /// A compiled regular expression with its text.
@@ -24,7 +25,7 @@ pub struct Pattern {
     matcher: Matcher,
 }
 
-/// The two patterns that nearly everybody uses need no program.
+/// How a pattern is matched. The two most common cases need no regex engine.
 #[derive(Clone)]
 enum Matcher {
     Everything,
@@ -32,18 +33,18 @@ enum Matcher {
     Regex(Arc<Program>),
 }
 
-/// Why a pattern is none.
+/// The reason why a pattern is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
 pub struct PatternFault {
-    /// What is wrong, for people.
+    /// A human-readable description of the problem.
     pub problem: Box<str>,
-    /// Where, in bytes from the start; 0 where it cannot be told.
+    /// The byte offset of the problem, or 0 if it is unknown.
     pub position: usize,
 }
 
 impl Pattern {
-    /// Compiles. The empty pattern matches everything, as in policies.
+    /// Compiles a pattern. The empty pattern matches everything, as in policies.
     pub fn compile(text: &str) -> Result<Self, PatternFault> {
         let matcher = match text {
             "" | ".*" | "^.*" | "^.*$" | ".*$" => Matcher::Everything,
@@ -65,7 +66,7 @@ impl Pattern {
         Self::compile(text)
     }
 
-    /// Compiles a permission: the empty pattern allows nothing.
+    /// Compiles a permission pattern. The empty pattern matches nothing.
     // rabbitmq docs: access control, how permissions are evaluated
     pub fn compile_permission(text: &str) -> Result<Self, PatternFault> {
         match text {
@@ -77,12 +78,12 @@ impl Pattern {
         }
     }
 
-    /// The text as written.
+    /// Returns the pattern as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Compiles `expanded` but shows the text that this has.
+    /// Returns a pattern that matches like `expanded` but keeps this pattern's text.
     pub(crate) fn with_program_of(&self, expanded: &str) -> Result<Self, PatternFault> {
         let program = Self::compile_permission(expanded)?;
         Ok(Self {
@@ -112,8 +113,9 @@ impl Pattern {
     }
 }
 
-/// What a letter behind a backslash means, in the engine's words, where that is something else. It may stand in a
-/// class, too. Letters and digits are those of ASCII: else a permission would reach further than with RabbitMQ.
+/// Returns the engine's equivalent of a PCRE class escape such as `\w`, if the engine would
+/// interpret the escape differently. The result is also valid inside a character class. Letters and
+/// digits are ASCII only, because a permission would otherwise allow more than it does in RabbitMQ.
 fn class_of(letter: u8) -> Option<&'static str> {
     Some(match letter {
         b'h' => r"[\t\p{Zs}]",
@@ -126,9 +128,9 @@ fn class_of(letter: u8) -> Option<&'static str> {
     })
 }
 
-/// Puts what operators write for RabbitMQ into the engine's words: what stands between `\\Q` and `\\E` is
-/// escaped, and classes that mean something else there are written out. A quotation without an end goes to the end
-/// of the text.
+/// Translates a pattern from RabbitMQ's PCRE syntax to the syntax of the regex engine. Text between
+/// `\Q` and `\E` is escaped, and classes that the engine interprets differently are spelled out. A
+/// `\Q` without `\E` quotes the rest of the pattern.
 // pcre2pattern: backslash
 pub fn translated(text: &str) -> Cow<'_, str> {
     if !text.contains(['\\', '[']) {
@@ -147,7 +149,7 @@ pub fn translated(text: &str) -> Cow<'_, str> {
                 let negation = if after.starts_with('^') { "^" } else { "" };
                 plain.extend(["[", negation]);
                 rest = &after[negation.len()..];
-                // An end at the beginning is a letter.
+                // A `]` at the start of a class is a literal.
                 if let Some(after) = rest.strip_prefix(']') {
                     plain.push_str(r"\]");
                     rest = after;
@@ -157,7 +159,7 @@ pub fn translated(text: &str) -> Cow<'_, str> {
                 plain.extend(["[:", name, ":]"]);
                 rest = after;
             }
-            // Classes are not nested, cut or taken off each other.
+            // PCRE has no nested classes and no set operations on classes, so these are literals.
             '[' | '&' | '~' if is_in_class => plain.extend(["\\", taken]),
             _ => {
                 is_in_class &= letter != ']';
@@ -168,7 +170,8 @@ pub fn translated(text: &str) -> Cow<'_, str> {
     plain.into()
 }
 
-/// The name of a class such as `[:alpha:]`, and what follows it.
+/// Parses a POSIX class such as `[:alpha:]`, starting after the bracket. Returns its name and the
+/// remaining text.
 fn named_class(behind_bracket: &str) -> Option<(&str, &str)> {
     let (name, after) = behind_bracket.strip_prefix(':')?.split_once(":]")?;
     let is_name = name
@@ -177,7 +180,8 @@ fn named_class(behind_bracket: &str) -> Option<(&str, &str)> {
     is_name.then_some((name, after))
 }
 
-/// Adds what stands behind a backslash; answers what follows it.
+/// Translates the escape sequence that follows a backslash and appends it to `plain`. Returns the
+/// remaining text.
 fn escaped<'a>(behind: &'a str, plain: &mut String) -> &'a str {
     let Some(letter) = behind.chars().next() else {
         plain.push('\\');
@@ -192,7 +196,7 @@ fn escaped<'a>(behind: &'a str, plain: &mut String) -> &'a str {
             plain.push_str(&fancy_regex::escape(quoted));
             return after;
         }
-        // An end without a beginning is nothing.
+        // A `\E` without a `\Q` is ignored.
         ('E', _) => {}
         ('<' | '>', _) => plain.push_str(taken),
         _ => plain.extend(["\\", taken]),

@@ -1,8 +1,8 @@
-//! Who may do what: which permissions each operation needs, and whether a user has them.
+//! Access control: the permissions that each operation requires, and whether a user has them.
 //!
-//! A verdict is good until `Metadata::permission_version` changes, so a channel can keep it. What
-//! exists is not asked here: permissions are checked first, and what is missing is refused to
-//! those without rights just the same.
+//! [`Metadata::check_access`] is the main entry point. Its result is valid until
+//! `Metadata::permission_version` changes, so a channel can cache it. Permissions are checked
+//! before existence, so a user without them gets the same refusal whether or not the object exists.
 
 use amqp::Table;
 use smallvec::{SmallVec, smallvec};
@@ -13,13 +13,13 @@ use crate::metadata::{Destination, Metadata};
 use crate::names::{UserName, VhostName};
 use crate::refusal::{Permission, Refusal, Resource, ResourceKind, Result};
 
-/// What the default exchange is called in permission patterns and their refusals.
+/// The name of the default exchange in permission patterns and in their refusals.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// The tag that frees a user from telling the truth in `user_id`.
+/// The user tag that allows any value in the `user_id` property.
 const IMPERSONATOR: &str = "impersonator";
 
-/// An operation that needs permissions, with the names that they are needed for.
+/// An operation that requires permissions, with the names of the resources that it affects.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum Operation<'a> {
@@ -28,16 +28,16 @@ pub enum Operation<'a> {
         exchange: &'a str,
         arguments: &'a Table,
     },
-    /// `exchange.declare` passive.
+    /// A passive `exchange.declare`.
     ExchangeDeclarePassive { exchange: &'a str },
     /// `exchange.delete`.
     ExchangeDelete { exchange: &'a str },
-    /// `queue.declare`; a name left to the broker is checked as generated.
+    /// `queue.declare`. A server-named queue is checked under its generated name.
     QueueDeclare {
         queue: &'a str,
         arguments: &'a Table,
     },
-    /// `queue.declare` passive.
+    /// A passive `queue.declare`.
     QueueDeclarePassive { queue: &'a str },
     /// `queue.delete`.
     QueueDelete { queue: &'a str },
@@ -52,14 +52,14 @@ pub enum Operation<'a> {
     Publish { exchange: &'a str },
 }
 
-/// One permission on one resource.
+/// One permission that an operation requires on one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Need<'a> {
-    /// What for.
+    /// The required permission.
     pub permission: Permission,
-    /// On what kind of thing.
+    /// Whether the resource is an exchange or a queue.
     pub kind: ResourceKind,
-    /// On which; the default exchange by its public name.
+    /// The name of the resource. The default exchange is called `amq.default`.
     pub name: &'a str,
 }
 
@@ -76,8 +76,9 @@ fn need(permission: Permission, kind: ResourceKind, name: &str) -> Need<'_> {
 }
 
 impl<'a> Operation<'a> {
-    /// The permissions that the operation needs, in the order in which they are checked. Passive
-    /// declarations are not told here: for them any one permission is enough.
+    /// Returns the permissions that the operation requires, in the order in which they are checked.
+    /// A passive declaration lists the configure permission, but `check_access` accepts any
+    /// permission for it.
     // rabbitmq docs: access control, table of operations
     pub fn needs(&self) -> SmallVec<[Need<'a>; 3]> {
         use Permission::{Configure, Read, Write};
@@ -136,10 +137,10 @@ impl<'a> Operation<'a> {
 }
 
 impl Metadata {
-    /// Whether a user may carry out an operation in a vhost.
+    /// Checks that a user may perform an operation in a vhost.
     ///
     /// # Errors
-    /// `AccessRefused` naming the first permission that is missing.
+    /// `AccessRefused`, which names the first missing permission.
     pub fn check_access(
         &self,
         user: &UserName,
@@ -147,8 +148,8 @@ impl Metadata {
         operation: &Operation<'_>,
     ) -> Result<()> {
         let needs = operation.needs();
-        // rabbitmq: where the dead letters and unrouted messages of something go is looked at only
-        // when it is made.
+        // rabbitmq: permissions for the dead-letter or alternate exchange are checked only when the
+        // queue or exchange is created.
         let needed = match self.exists_already(vhost, operation) {
             true => 1,
             false => needs.len(),
@@ -172,7 +173,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Whether a declaration names what is there.
+    /// Returns whether the operation declares a queue or exchange that already exists.
     fn exists_already(&self, vhost: &VhostName, operation: &Operation<'_>) -> bool {
         let Ok(vhost) = self.vhost(vhost) else {
             return false;
@@ -203,9 +204,9 @@ impl Metadata {
         })
     }
 
-    /// Whether a user may use a key of an exchange: to write it when publishing (each `CC` and
-    /// `BCC` key as well), to read it when binding. Only topic exchanges ask, and only of users
-    /// with a record.
+    /// Checks a user's topic permission for a key: `Write` to publish (also for each `CC` and `BCC`
+    /// key), `Read` to bind. The check applies only to topic exchanges, and only if the user has
+    /// topic permissions for the exchange.
     ///
     /// # Errors
     /// `TopicAccessRefused`.
@@ -245,7 +246,7 @@ impl Metadata {
         })
     }
 
-    /// Whether a publisher may put this name into the `user_id` property.
+    /// Checks that a publisher may set the `user_id` property to `claimed`.
     ///
     /// # Errors
     /// `UserIdMismatch`.

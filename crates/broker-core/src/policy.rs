@@ -1,8 +1,10 @@
-//! Policies: which one applies to a queue or an exchange, and what it says.
+//! Policies: parsing them, selecting the one that applies to a queue or an exchange, and merging
+//! them into settings.
 //!
-//! At most one policy and one operator policy apply to an object; they are merged with each other
-//! and with the object's arguments into its settings. A policy is parsed as a whole or refused.
-//! This file knows no YAML and no JSON: values come as terms.
+//! At most one policy and one operator policy apply to an object. They are merged with each other
+//! and with the object's arguments into its effective settings. [`Policy::parse`] validates a
+//! [`PolicyForm`] and accepts or refuses it as a whole. [`PolicyList`] selects the policy of an
+//! object. Values arrive as `PolicyValue`s, so this module does not depend on YAML or JSON.
 
 mod explain;
 mod keys;
@@ -29,37 +31,37 @@ use crate::refusal::{PolicyFault, Refusal, Result};
 use crate::settings::QueueKind;
 use crate::term::Term;
 
-/// Keys and values of a policy, sorted by key.
+/// The keys and values of a policy, sorted by key.
 pub type Definition = BTreeMap<Box<str>, Term>;
 
-/// Most policies of one scope in one vhost.
+/// The maximum number of policies of one scope in one vhost.
 pub const POLICIES_PER_VHOST_MAX: usize = 10_000;
 
-/// Who wrote a policy for whom.
+/// Distinguishes ordinary policies from operator policies.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyScope {
-    /// A policy.
+    /// An ordinary policy.
     #[default]
     User,
-    /// An operator policy: it bounds what policies may say.
+    /// An operator policy, which limits the values that ordinary policies can set.
     Operator,
 }
 
-/// Which door a policy came through. What a file holds is changed by the file only.
+/// Where a policy was defined. A policy from a file can be changed only through that file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyOrigin {
-    /// HTTP, the command line, definitions.
+    /// The HTTP API, the command line or an import of definitions.
     #[default]
     Api,
     /// A policy file.
     File,
 }
 
-/// What a policy may apply to.
+/// The kinds of object that a policy applies to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ApplyTo {
@@ -74,12 +76,12 @@ pub enum ApplyTo {
     ClassicQueues,
     /// Quorum queues.
     QuorumQueues,
-    /// Streams, which this broker has not.
+    /// Streams, which this broker does not support.
     Streams,
 }
 
 impl ApplyTo {
-    /// The word in policies.
+    /// Returns the value of `apply-to`.
     pub fn name(self) -> &'static str {
         match self {
             ApplyTo::All => "all",
@@ -118,29 +120,28 @@ impl ApplyTo {
     }
 }
 
-/// A policy as somebody wrote it, not yet understood. Missing fields are refused or defaulted when
-/// it is parsed.
+/// An unparsed policy, as it was submitted. Parsing refuses or defaults the missing fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PolicyForm {
-    /// Its name; the HTTP API has it in the path.
+    /// The policy name. The HTTP API takes it from the path.
     #[serde(default)]
     pub name: Box<str>,
-    /// A regular expression, searched anywhere in the name.
+    /// A regular expression that may match anywhere in an object's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pattern: Option<Term>,
-    /// `all` when missing.
+    /// The kinds of object that the policy applies to. The default is `all`.
     #[serde(default, rename = "apply-to", skip_serializing_if = "Option::is_none")]
     pub apply_to: Option<Term>,
-    /// A map; not empty.
+    /// The keys and values, as a non-empty map.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<Term>,
-    /// 0 when missing.
+    /// The priority. The default is 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<Term>,
 }
 
 impl PolicyForm {
-    /// A form of the usual fields.
+    /// Creates a form with all fields set.
     pub fn new(
         name: &str,
         pattern: &str,
@@ -158,24 +159,24 @@ impl PolicyForm {
     }
 }
 
-/// A policy that is understood.
+/// A parsed and validated policy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
-    /// Its name.
+    /// The policy name.
     pub name: Arc<str>,
-    /// Names that it matches.
+    /// The pattern of the names that the policy applies to.
     pub pattern: Pattern,
-    /// What it applies to.
+    /// The kinds of object that the policy applies to.
     pub apply_to: ApplyTo,
-    /// The highest matching one is chosen.
+    /// Of the matching policies, the one with the highest priority applies.
     pub priority: Priority,
-    /// What it says.
+    /// The keys and values.
     pub definition: Definition,
-    /// Who may change it.
+    /// Where the policy was defined, which determines how it may be changed.
     pub origin: PolicyOrigin,
 }
 
-/// The priority of a policy: a number, whole in nearly all cases.
+/// The priority of a policy. It is usually an integer, but may have a fraction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Priority(f64);
 
@@ -190,7 +191,7 @@ impl Priority {
         }
     }
 
-    /// The number as it was written.
+    /// Returns the priority as an integer if it is a whole number, otherwise as a float.
     pub fn term(self) -> Term {
         if self.0.fract() == 0.0 && self.0.abs() < 9e15 {
             return Term::Integer(self.0 as i64);
@@ -206,10 +207,10 @@ impl fmt::Display for Priority {
 }
 
 impl Policy {
-    /// Understands a form.
+    /// Parses and validates a policy.
     ///
     /// # Errors
-    /// `InvalidPolicy` with the first thing that is wrong.
+    /// `InvalidPolicy` with the first problem found.
     pub fn parse(
         form: &PolicyForm,
         scope: PolicyScope,
@@ -241,7 +242,7 @@ impl Policy {
         })
     }
 
-    /// The form that this was parsed from.
+    /// Returns a form that parses to this policy.
     pub fn form(&self) -> PolicyForm {
         PolicyForm {
             name: self.name.as_ref().into(),
@@ -252,7 +253,7 @@ impl Policy {
         }
     }
 
-    /// What it says, as one value.
+    /// Returns the definition as one map value.
     pub fn definition_term(&self) -> Term {
         Term::Map(
             self.definition
@@ -262,8 +263,8 @@ impl Policy {
         )
     }
 
-    /// Whether it applies to a queue. One key that the type does not know takes the whole policy
-    /// off the queue.
+    /// Returns whether the policy applies to a queue. If the queue type does not support one of its
+    /// keys, the whole policy is skipped.
     // rabbitmq docs: policies, "a policy with unsupported keys is skipped"
     pub fn applies_to_queue(&self, name: &str, kind: QueueKind) -> bool {
         self.apply_to.covers_queue(kind)
@@ -274,16 +275,17 @@ impl Policy {
             && self.pattern.matches(name)
     }
 
-    /// Whether it applies to an exchange.
+    /// Returns whether the policy applies to an exchange.
     pub fn applies_to_exchange(&self, name: &str) -> bool {
         self.apply_to.covers_exchange() && self.pattern.matches(name)
     }
 }
 
-/// What stands in the place of a policy's name where vhost defaults are meant.
+/// Replaces the policy name in refusals about vhost defaults.
 pub(crate) const VHOST_DEFAULTS: &str = "vhost defaults";
 
-/// The vhost defaults of queues: a definition without a pattern, of the keys of policies.
+/// Parses vhost defaults: a definition with the keys of a policy, but without a pattern. It may be
+/// empty.
 pub(crate) fn parse_vhost_defaults(definition: &Term, vhost: &VhostName) -> Result<Definition> {
     if matches!(definition, Term::Map(entries) if entries.is_empty()) {
         return Ok(Definition::new());
@@ -298,29 +300,29 @@ pub(crate) fn parse_vhost_defaults(definition: &Term, vhost: &VhostName) -> Resu
 /// The policies of one scope in one vhost, in the order in which they are tried.
 #[derive(Clone, Debug, Default)]
 pub struct PolicyList {
-    /// Highest priority first, then by name.
+    /// Ordered by descending priority, then by name.
     ranked: Vec<Policy>,
     /// The priority of each policy by name, for a binary search in `ranked`.
     priorities: FxHashMap<Arc<str>, Priority>,
 }
 
 impl PolicyList {
-    /// The policies, highest priority first.
+    /// Returns the policies, highest priority first.
     pub fn iter(&self) -> impl Iterator<Item = &Policy> {
         self.ranked.iter()
     }
 
-    /// How many.
+    /// Returns the number of policies.
     pub fn len(&self) -> usize {
         self.ranked.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no policies.
     pub fn is_empty(&self) -> bool {
         self.ranked.is_empty()
     }
 
-    /// By name.
+    /// Returns the policy with this name.
     pub fn find(&self, name: &str) -> Option<&Policy> {
         self.ranked.get(self.position(name)?)
     }
@@ -337,21 +339,21 @@ impl PolicyList {
         })
     }
 
-    /// The one policy for a queue.
+    /// Returns the policy that applies to a queue.
     pub fn for_queue(&self, name: &str, kind: QueueKind) -> Option<&Policy> {
         self.ranked
             .iter()
             .find(|policy| policy.applies_to_queue(name, kind))
     }
 
-    /// The one policy for an exchange.
+    /// Returns the policy that applies to an exchange.
     pub fn for_exchange(&self, name: &str) -> Option<&Policy> {
         self.ranked
             .iter()
             .find(|policy| policy.applies_to_exchange(name))
     }
 
-    /// Puts a policy in its place; answers the one of this name that it replaces.
+    /// Inserts a policy. Returns the policy of the same name that it replaces.
     pub(crate) fn set(&mut self, policy: Policy) -> Option<Policy> {
         let old = self.remove(&policy.name);
         let at = self.count_before(policy.priority, &policy.name);

@@ -1,7 +1,10 @@
-//! From a message to the queues that get it: exchanges, bindings, alternate exchanges.
+//! Routes a message to queues, through bindings, exchange-to-exchange bindings and alternate
+//! exchanges.
 //!
-//! Reads one vhost and changes nothing. Randomness is an argument; headers are asked for only when
-//! a binding looks at them. Permissions and what a queue does with the message are not known here.
+//! [`Vhost::route`] takes a [`RouteRequest`] and fills a `RouteResult`. It visits each exchange at
+//! most once, so cycles end. Routing only reads the vhost. Randomness is an argument, and headers
+//! are decoded only if an exchange needs them. The caller checks permissions and enqueues the
+//! message.
 
 mod explain;
 mod request;
@@ -20,40 +23,42 @@ use crate::metadata::{Exchange, Vhost};
 use crate::names::{ExchangeName, NAME_BYTES_MAX, QueueName};
 use crate::refusal::{Refusal, Result};
 
-/// What the generated addresses of direct replies begin with.
+/// The prefix of the generated addresses of direct reply-to.
 pub const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
-/// Header that names the delay of a message, in milliseconds.
+/// The header that sets the delay of a message, in milliseconds.
 const DELAY_HEADER: &str = "x-delay";
 
-/// Longest delay, in milliseconds.
+/// The maximum delay, in milliseconds.
 // rabbitmq: delayed message exchange plugin, ERL_MAX_T
 const DELAY_MS_MAX: i64 = 4_294_967_295;
 
-/// Header that keeps a message out of an exchange's history.
+/// The header that keeps a message out of the history of a recent-history exchange.
 const NO_STORE_HEADER: &str = "x-recent-history-no-store";
 
-/// From here on results are searched by hash and no longer one by one.
+/// Once a result has this many queues, duplicates are found with a hash set instead of a linear
+/// scan.
 const QUEUES_SCANNED_MAX: usize = 16;
 
-/// Where a message goes. Reusable: `route` begins with an empty one.
+/// The destinations of a message. It can be reused, because `route` clears it first.
 #[derive(Clone, Debug, Default)]
 pub struct Routed {
-    /// The queues, each once.
+    /// The destination queues, without duplicates.
     pub queues: SmallVec<[QueueId; 4]>,
-    /// Addresses of direct replies, each once. Whether a client waits there is not known here.
+    /// The direct reply-to addresses, without duplicates. The router does not check that they have
+    /// a consumer.
     pub replies: Vec<QueueName>,
-    /// Recent-history exchanges that want to remember the message.
+    /// The recent-history exchanges that must store the message.
     pub histories: SmallVec<[ExchangeName; 1]>,
-    /// Delayed exchanges that hold the message for so many milliseconds; after that it is routed
-    /// again from there, with its delay header negated.
+    /// The delayed exchanges that hold the message, each with the delay in milliseconds. After the
+    /// delay the message is routed again from that exchange, with its delay header negated.
     pub delays: SmallVec<[(ExchangeName, u64); 1]>,
-    /// Whether the answer is the same for every message of the same exchange and keys, until
+    /// Whether all messages with the same exchange and keys have this result, until
     /// `Vhost::routing_version` changes.
     pub cacheable: bool,
-    /// `queues` as a set, once there are many.
+    /// `queues` as a set. It is filled only when there are many.
     seen: FxHashSet<QueueId>,
-    /// Exchanges that the message has been to, or will be.
+    /// The exchanges that have been visited or are waiting to be, in order.
     visited: SmallVec<[ExchangeSlot; 4]>,
 }
 
@@ -103,18 +108,18 @@ impl Routed {
 }
 
 impl Vhost {
-    /// Finds the queues of a message.
+    /// Finds the destinations of a message and writes them to `out`.
     ///
     /// # Errors
-    /// `ExchangeNotFound`; `InternalExchange` when a publisher asks for one.
+    /// `ExchangeNotFound`, or `InternalExchange` if a client publishes to an internal exchange.
     // rabbitmq docs: exchanges; amqp 3.1.3
     pub fn route(&self, request: &RouteRequest<'_>, out: &mut Routed) -> Result<()> {
         out.clear();
         self.walk(request, out)
     }
 
-    /// Finds the queues of a message that the exchange `source` passes on to the request's exchange.
-    /// The message does not go through `source` again.
+    /// Finds the destinations of a message that the exchange `source` forwards to the request's
+    /// exchange. The message does not pass through `source` again.
     ///
     /// # Errors
     /// Those of `route`.
@@ -129,7 +134,8 @@ impl Vhost {
         self.walk(request, out)
     }
 
-    /// Follows the bindings from the request's exchange, past those that `out` has visited.
+    /// Follows the bindings from the request's exchange, skipping the exchanges that `out` has
+    /// visited.
     #[inline(always)]
     fn walk(&self, request: &RouteRequest<'_>, out: &mut Routed) -> Result<()> {
         let first = self
@@ -166,7 +172,8 @@ impl Vhost {
         }
     }
 
-    /// One exchange: its own targets, or its alternate exchange when there is none.
+    /// Routes through one exchange: finds its targets, or visits its alternate exchange if there
+    /// are none.
     #[inline(always)]
     fn route_at(
         &self,
@@ -231,7 +238,7 @@ impl Vhost {
         }
     }
 
-    /// The default exchange: each queue is bound by its name.
+    /// Routes through the default exchange, to which each queue is bound by its name.
     // amqp 3.1.3.1
     fn queue_of_key(&self, key: &[u8]) -> Option<QueueId> {
         let name = std::str::from_utf8(key).ok()?;
@@ -239,8 +246,8 @@ impl Vhost {
     }
 }
 
-/// The delay that the message asks for: a whole number of any width, decimal text, or a float that
-/// is cut. Everything else, also a delay out of range, is none.
+/// Returns the delay in the `x-delay` header: an integer of any width, a decimal string, or a
+/// float, which is truncated. Returns `None` for any other value and for a delay out of range.
 // rabbitmq: delayed message exchange plugin
 fn delay_ms(request: &RouteRequest<'_>) -> Option<u64> {
     let value = request.message.headers()?.get(DELAY_HEADER)?;

@@ -1,7 +1,9 @@
-//! What a queue goes by: the one result of its arguments, its policies and the defaults.
+//! The effective settings of a queue, which result from its arguments, its policies and the
+//! defaults.
 //!
-//! Values only. How they are merged is `policy`'s knowledge; what follows from them is the
-//! queue's.
+//! This module only defines the values, chiefly [`QueueSettings`]. The `policy` module merges them,
+//! and the `queue` module acts on them. A *return* is a delivered message going back to its queue,
+//! for example after a reject or the loss of its consumer.
 
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::ExchangeName;
 
-/// The longest time that RabbitMQ takes, in milliseconds: ten years.
+/// The longest duration that RabbitMQ accepts, in milliseconds: ten years.
 // rabbitmq: MAX_EXPIRY_TIMER
 pub const TIME_MS_MAX: u64 = 315_360_000_000;
 
@@ -22,11 +24,12 @@ pub const CONSUMER_TIMEOUT_DEFAULT_MS: u64 = 1_800_000;
 /// RabbitMQ's default for `consumer-disconnected-timeout`, in milliseconds.
 pub const CONSUMER_DISCONNECTED_TIMEOUT_DEFAULT_MS: u64 = 60_000;
 
-/// Returns of one message by one consumer within a minute above which it is a poison loop. Below
-/// RabbitMQ's delivery limit, so that the loop is told of before the message is gone.
+/// The default threshold for a poison loop: one consumer returns one message more often than this
+/// within a minute. It is below RabbitMQ's delivery limit, so the loop is reported before the
+/// message is removed.
 pub const POISON_LOOP_RETURNS_DEFAULT: u32 = 10;
 
-/// The most that a delay grows with one return.
+/// The maximum factor by which a retry delay grows with each return.
 pub const RETRY_MULTIPLIER_MAX: u32 = 1000;
 
 /// The type of a queue.
@@ -35,15 +38,15 @@ pub const RETRY_MULTIPLIER_MAX: u32 = 1000;
 )]
 #[serde(rename_all = "lowercase")]
 pub enum QueueKind {
-    /// One place, durable or not.
+    /// A queue on one node, durable or not.
     #[default]
     Classic,
-    /// A replicated log.
+    /// A queue backed by a replicated log.
     Quorum,
 }
 
 impl QueueKind {
-    /// The value of `x-queue-type`.
+    /// Returns the value of `x-queue-type`.
     pub fn name(self) -> &'static str {
         match self {
             QueueKind::Classic => "classic",
@@ -51,7 +54,7 @@ impl QueueKind {
         }
     }
 
-    /// What RabbitMQ's error texts call the type.
+    /// Returns the name of the type in RabbitMQ's error texts.
     pub fn module_name(self) -> &'static str {
         match self {
             QueueKind::Classic => "rabbit_classic_queue",
@@ -64,21 +67,21 @@ impl QueueKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Overflow {
-    /// The oldest messages make room.
+    /// The oldest messages are dropped.
     #[default]
     DropHead,
     /// New messages are refused.
     RejectPublish,
     /// New messages are refused and dead-lettered. Quorum queues drop from the head instead.
     RejectPublishDlx,
-    /// Publishers are held; nothing is dropped.
+    /// Publishers are blocked, and nothing is dropped.
     FlowControl,
-    /// Messages go to disk; nobody is held.
+    /// Messages are paged to disk, and publishers are not blocked.
     FlowToDisk,
 }
 
 impl Overflow {
-    /// The word.
+    /// Returns the value as it is written in arguments and policies.
     pub fn name(self) -> &'static str {
         match self {
             Overflow::DropHead => "drop-head",
@@ -89,7 +92,7 @@ impl Overflow {
         }
     }
 
-    /// The mode of this word.
+    /// Parses the value of an argument or policy key.
     pub fn parse(word: &str) -> Option<Self> {
         Some(match word {
             "drop-head" => Overflow::DropHead,
@@ -102,19 +105,19 @@ impl Overflow {
     }
 }
 
-/// How sure dead-lettering is.
+/// The delivery guarantee of dead-lettering.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DeadLetterStrategy {
-    /// Published once, without waiting.
+    /// The dead letter is published once, without waiting for a confirm.
     #[default]
     AtMostOnce,
-    /// Kept until the targets have confirmed.
+    /// The dead letter is kept until the target queues have confirmed it.
     AtLeastOnce,
 }
 
 impl DeadLetterStrategy {
-    /// The word.
+    /// Returns the value as it is written in arguments and policies.
     pub fn name(self) -> &'static str {
         match self {
             DeadLetterStrategy::AtMostOnce => "at-most-once",
@@ -122,7 +125,7 @@ impl DeadLetterStrategy {
         }
     }
 
-    /// The strategy of this word.
+    /// Parses the value of an argument or policy key.
     pub fn parse(word: &str) -> Option<Self> {
         match word {
             "at-most-once" => Some(DeadLetterStrategy::AtMostOnce),
@@ -132,19 +135,19 @@ impl DeadLetterStrategy {
     }
 }
 
-/// What counts towards the delivery limit, and shows in `x-delivery-count`.
+/// Which returns count towards the delivery limit and `x-delivery-count`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DeliveryLimitCounts {
     /// Every return.
     #[default]
     Returns,
-    /// Rejects and lost consumers only, as RabbitMQ 4.3 counts.
+    /// Only rejects and lost consumers, as in RabbitMQ 4.3.
     Failures,
 }
 
 impl DeliveryLimitCounts {
-    /// The word.
+    /// Returns the value as it is written in arguments and policies.
     pub fn name(self) -> &'static str {
         match self {
             DeliveryLimitCounts::Returns => "returns",
@@ -152,7 +155,7 @@ impl DeliveryLimitCounts {
         }
     }
 
-    /// The rule of this word.
+    /// Parses the value of an argument or policy key.
     pub fn parse(word: &str) -> Option<Self> {
         match word {
             "returns" => Some(DeliveryLimitCounts::Returns),
@@ -162,21 +165,21 @@ impl DeliveryLimitCounts {
     }
 }
 
-/// What happens to a consumer that keeps a delivery for too long.
+/// What happens when a consumer leaves a delivery unacknowledged for too long.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ConsumerTimeoutAction {
-    /// Its channel is closed.
+    /// The consumer's channel is closed.
     #[default]
     Close,
-    /// It is cancelled, as RabbitMQ 4.3 does.
+    /// The consumer is cancelled, as in RabbitMQ 4.3.
     Cancel,
-    /// Only the late delivery is taken back.
+    /// Only the overdue delivery is requeued.
     Return,
 }
 
 impl ConsumerTimeoutAction {
-    /// The word.
+    /// Returns the value as it is written in arguments and policies.
     pub fn name(self) -> &'static str {
         match self {
             ConsumerTimeoutAction::Close => "close",
@@ -185,7 +188,7 @@ impl ConsumerTimeoutAction {
         }
     }
 
-    /// The action of this word.
+    /// Parses the value of an argument or policy key.
     pub fn parse(word: &str) -> Option<Self> {
         match word {
             "close" => Some(ConsumerTimeoutAction::Close),
@@ -196,20 +199,21 @@ impl ConsumerTimeoutAction {
     }
 }
 
-/// Which returns are held back before they are delivered again.
+/// Which returned messages are delayed before they are redelivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DelayedRetryKind {
-    /// All.
+    /// All returns.
     All,
-    /// Those that raise the delivery count.
+    /// Returns that increase the delivery count.
     Failed,
-    /// Those that do not.
+    /// Returns that do not increase the delivery count.
     Returned,
 }
 
 impl DelayedRetryKind {
-    /// The kind of this word; `disabled` and others are none.
+    /// Parses the value of an argument or policy key. Returns `None` for `disabled` and for unknown
+    /// values.
     pub fn parse(word: &str) -> Option<Self> {
         match word {
             "all" => Some(DelayedRetryKind::All),
@@ -219,7 +223,7 @@ impl DelayedRetryKind {
         }
     }
 
-    /// The word.
+    /// Returns the value as it is written in arguments and policies.
     pub fn name(self) -> &'static str {
         match self {
             DelayedRetryKind::All => "all",
@@ -229,27 +233,28 @@ impl DelayedRetryKind {
     }
 }
 
-/// Returns wait before they are delivered again. Without a multiplier the delay grows linearly,
-/// `min_ms × n` for the n-th counted return; with one it is `min_ms × multiplier^(n - 1)`. It is
-/// never longer than `max_ms`.
+/// The delay before a returned message is redelivered. Without a multiplier it grows linearly:
+/// `min_ms × n` for the n-th counted return. With one it is `min_ms × multiplier^(n - 1)`. It never
+/// exceeds `max_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DelayedRetry {
-    /// Which returns wait.
+    /// Which returns are delayed.
     pub kind: DelayedRetryKind,
-    /// The delay of the first return; at least 1.
+    /// The delay after the first return, at least 1.
     pub min_ms: u64,
-    /// The longest delay. May be below `min_ms`: then every delay is this.
+    /// The maximum delay. If it is below `min_ms`, every delay has this length.
     pub max_ms: u64,
-    /// By how much the delay grows with each return, in thousandths; none grows linearly.
+    /// The factor by which the delay grows with each return, in thousandths. `None` means linear
+    /// growth.
     #[serde(default)]
     pub multiplier_permille: Option<u32>,
-    /// By up to how much of itself each delay is shortened, in percent, so that what failed
-    /// together does not come back together.
+    /// The maximum percentage by which each delay is shortened, so that messages that failed
+    /// together are not retried together.
     #[serde(default)]
     pub jitter_percent: u8,
 }
 
-/// Where the leader of a quorum queue begins.
+/// Where the first leader of a quorum queue is placed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LeaderLocator {
@@ -261,7 +266,7 @@ pub enum LeaderLocator {
 }
 
 impl LeaderLocator {
-    /// The word.
+    /// Returns the value as it is written in arguments and policies.
     pub fn name(self) -> &'static str {
         match self {
             LeaderLocator::ClientLocal => "client-local",
@@ -269,7 +274,8 @@ impl LeaderLocator {
         }
     }
 
-    /// The locator of this word; the old words mean balanced.
+    /// Parses the value of an argument or policy key. The values of older RabbitMQ releases mean
+    /// `balanced`.
     pub fn parse(word: &str) -> Option<Self> {
         match word {
             "client-local" => Some(LeaderLocator::ClientLocal),
@@ -281,93 +287,97 @@ impl LeaderLocator {
     }
 }
 
-/// Everything that a queue goes by. `None` is "no limit" throughout.
+/// The effective settings of a queue. Unless a field says otherwise, `None` means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueSettings {
-    /// Longest life of a message; 0 expires what no consumer takes at once.
+    /// The message TTL. With 0, a message expires unless it is delivered at once.
     pub message_ttl_ms: Option<u64>,
-    /// Life of the unused queue; at least 1.
+    /// The time after which an unused queue is deleted, at least 1.
     pub expires_ms: Option<u64>,
-    /// Most messages.
+    /// The maximum number of messages.
     pub max_length: Option<u64>,
-    /// Most bytes of messages.
+    /// The maximum total size of the messages.
     pub max_length_bytes: Option<u64>,
-    /// What happens at the limit.
+    /// What happens at a length limit.
     pub overflow: Overflow,
-    /// Where dead messages go; the empty name is the default exchange.
+    /// The dead-letter exchange. The empty name is the default exchange.
     pub dead_letter_exchange: Option<ExchangeName>,
-    /// With which key they go there; none keeps the message's own keys. For display:
+    /// The routing key of dead letters. `None` keeps the message's own keys. This is for display:
     /// `QueueRecord::dead_letter_routing_key` has the exact bytes.
     pub dead_letter_routing_key: Option<Arc<str>>,
-    /// How surely.
+    /// The delivery guarantee of dead-lettering.
     pub dead_letter_strategy: DeadLetterStrategy,
-    /// Highest priority of a classic queue that has priorities. Quorum queues always have 32 levels.
+    /// The highest priority of a classic priority queue. Quorum queues always have 32 levels.
     pub max_priority: Option<u8>,
-    /// One consumer at a time.
+    /// Whether only one consumer at a time receives messages.
     pub single_active_consumer: bool,
-    /// Most counted returns of a message; one more removes it.
+    /// The maximum number of counted returns of a message. One more removes the message.
     pub delivery_limit: Option<u32>,
-    /// What counts.
+    /// Which returns count towards the delivery limit.
     pub delivery_limit_counts: DeliveryLimitCounts,
-    /// Longest time a delivery may stay unacknowledged.
+    /// The longest time that a delivery may stay unacknowledged.
     pub consumer_timeout_ms: Option<u64>,
-    /// What happens after it.
+    /// What happens when the consumer timeout expires.
     pub consumer_timeout_action: ConsumerTimeoutAction,
-    /// How long deliveries of consumers on an unreachable node stay with them; 0 returns at once.
+    /// How long consumers on an unreachable node keep their unacknowledged deliveries. With 0 they
+    /// are requeued at once.
     pub consumer_disconnected_timeout_ms: u64,
-    /// Whether returns wait.
+    /// The delay before returned messages are redelivered. `None` disables delayed retry.
     pub delayed_retry: Option<DelayedRetry>,
-    /// Messages expire wherever they are in the queue; else at its head only.
+    /// Whether messages expire at any position in the queue, rather than only at its head.
     pub expire_anywhere: bool,
-    /// Returns of one message by one consumer within a minute above which it is reported as a
-    /// poison loop; none does not watch.
+    /// A poison loop is reported when one consumer returns one message more often than this within
+    /// a minute. `None` disables the detection.
     pub poison_loop_returns: Option<u32>,
-    /// Where the leader begins.
+    /// Where the first leader is placed.
     pub leader_locator: LeaderLocator,
-    /// Members wanted at declaration.
+    /// The number of replicas requested in the declaration.
     pub initial_group_size: Option<u32>,
-    /// Members wanted later.
+    /// The number of replicas that the queue should have later on.
     pub target_group_size: Option<u32>,
-    /// Logical bytes (ready and unacked) above which the queue is overfull.
+    /// The logical bytes (ready and unacked) above which the queue is overfull.
     pub capacity_bytes: Option<u64>,
-    /// Logical bytes at or below which it is underfull again; none is `capacity_bytes`.
+    /// The logical bytes at or below which the queue is underfull again. `None` means
+    /// `capacity_bytes`.
     pub flow_resume_capacity_bytes: Option<u64>,
-    /// Messages (ready and unacked) above which the queue is overfull.
+    /// The number of messages (ready and unacked) above which the queue is overfull.
     pub capacity_messages: Option<u64>,
-    /// Messages at or below which it is underfull again; none is 80 % of `capacity_messages`.
+    /// The number of messages at or below which the queue is underfull again. `None` means 80% of
+    /// `capacity_messages`.
     pub flow_resume_messages: Option<u64>,
-    /// Longest time that a message waits for an overfull queue; none is the node's.
+    /// The longest time that a message stays parked for an overfull queue. `None` uses the node's
+    /// setting.
     pub hold_timeout_ms: Option<u64>,
-    /// Resident bytes of the queue's part of the memory tree.
+    /// The limit on resident bytes for the queue's share of the memory tree.
     pub memory_limit_bytes: Option<u64>,
-    /// The part of it in percent above which messages leave memory for the disk; none is 70.
+    /// The percentage of the memory limit above which messages are paged to disk. `None` means 70.
     pub memory_high_water_percent: Option<u64>,
 }
 
-/// The node's word on quorum queues, where neither argument nor policy says anything.
-/// The shell reads it from the operator's settings.
+/// The settings of quorum queues that apply when neither an argument nor a policy sets them. The
+/// server reads them from its configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumDefaults {
-    /// Most counted returns; `None` is unlimited.
+    /// The maximum number of counted returns of a message. `None` means unlimited.
     pub delivery_limit: Option<u32>,
-    /// What counts.
+    /// Which returns count towards the delivery limit.
     pub delivery_limit_counts: DeliveryLimitCounts,
-    /// Longest unacknowledged time; `None` is unlimited.
+    /// The longest time that a delivery may stay unacknowledged. `None` means unlimited.
     pub consumer_timeout_ms: Option<u64>,
-    /// What happens after it.
+    /// What happens when the consumer timeout expires.
     pub consumer_timeout_action: ConsumerTimeoutAction,
-    /// How surely dead letters travel.
+    /// The delivery guarantee of dead-lettering.
     #[serde(default)]
     pub dead_letter_strategy: DeadLetterStrategy,
-    /// Whether returns wait.
+    /// The delay before returned messages are redelivered. `None` disables delayed retry.
     #[serde(default)]
     pub delayed_retry: Option<DelayedRetry>,
-    /// Whether messages expire wherever they are in the queue.
+    /// Whether messages expire at any position in the queue, rather than only at its head.
     #[serde(default)]
     pub expire_anywhere: bool,
-    /// Returns of one message by one consumer within a minute above which it is reported, also in
-    /// classic queues; `None` does not watch.
+    /// A poison loop is reported when one consumer returns one message more often than this within
+    /// a minute. This also applies to classic queues. `None` disables the detection.
     #[serde(default = "poison_loop_returns_default")]
     pub poison_loop_returns: Option<u32>,
 }
@@ -392,9 +402,9 @@ impl Default for QuorumDefaults {
 }
 
 impl QueueSettings {
-    /// What a queue of this kind goes by without arguments and policies. Classic queues have no
-    /// consumer timeout and no delivery limit of their own, but the node's action for one that a
-    /// policy names.
+    /// Returns the settings of a queue of this type without arguments and policies. Classic queues
+    /// get no consumer timeout and no delivery limit, but they use the default timeout action if a
+    /// policy sets a timeout.
     pub fn of_kind(kind: QueueKind, defaults: &QuorumDefaults) -> Self {
         let shared = Self {
             consumer_timeout_action: defaults.consumer_timeout_action,
@@ -423,11 +433,11 @@ impl QueueSettings {
 pub enum Origin {
     /// The queue's own arguments.
     Argument,
-    /// The node's settings, or the rule book.
+    /// The broker's configuration, or a built-in default.
     Default,
-    /// The operator policy of this name.
+    /// The operator policy with this name.
     OperatorPolicy(Arc<str>),
-    /// The policy of this name.
+    /// The policy with this name.
     Policy(Arc<str>),
     /// The defaults of the vhost.
     VhostDefault,

@@ -12,7 +12,7 @@ use crate::policy::PolicyForm;
 use crate::refusal::{Refusal, Result};
 use crate::term::Term;
 
-/// Checks every table and plain value of a change.
+/// Checks every field table and `PolicyValue` in a change.
 ///
 /// # Errors
 /// `NestedTooDeep` and `NumberNotFinite`.
@@ -77,7 +77,7 @@ pub fn check_depth(depth: usize, what: impl Display) -> Result<()> {
     Ok(())
 }
 
-/// The refusal of a value that exceeds the nesting limit.
+/// Returns the refusal for a value that exceeds the nesting limit.
 pub fn too_deep(what: impl Display) -> Refusal {
     Refusal::NestedTooDeep {
         what: what.to_string().into(),
@@ -111,7 +111,8 @@ fn check_policy(policy: &PolicyForm) -> Result<()> {
     Ok(())
 }
 
-/// Plain values are stored as JSON, which would turn NaN and the infinities into `null`.
+/// Checks the depth of a value and that its numbers are finite. Values are stored as JSON, which
+/// would turn NaN and the infinities into `null`.
 fn check_term(term: &Term, what: impl Display) -> Result<()> {
     check_depth(term.depth(), &what)?;
     if contains(term, is_not_finite) {
@@ -135,7 +136,7 @@ fn has_long_key(term: &Term) -> bool {
         .any(|(key, _)| key.len() > SHORT_STRING_BYTES_MAX)
 }
 
-/// Whether `test` holds for the value itself or for any value inside it.
+/// Returns whether `test` holds for the value itself or for any value inside it.
 fn contains(term: &Term, test: fn(&Term) -> bool) -> bool {
     test(term)
         || match term {

@@ -1,7 +1,7 @@
-//! A plain value as operators write it: in a policy's definition, in a parameter, in definitions.
+//! `PolicyValue`: a JSON-like value that operators write in policies, parameters and definitions.
 //!
-//! Serialises as the natural value of the format (a number is a number). `Display` is RabbitMQ's
-//! notation, since error texts show values in it. Knows no format and no key.
+//! It serializes as the natural value of the format, so a number is written as a number. `Display`
+//! uses Erlang notation, because RabbitMQ's error texts show values that way.
 
 use std::fmt;
 
@@ -10,32 +10,32 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A value without AMQP's widths.
+/// A JSON-like value. Unlike an AMQP value, its numbers have no declared width.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Term {
-    /// Nothing.
+    /// No value.
     Null,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// Any other number, also whole ones beyond 64 bits.
+    /// Any other number, including integers that do not fit into an `i64`.
     Float(f64),
     /// A string.
     Text(Box<str>),
     /// A list.
     List(Vec<Term>),
-    /// Names and values in the order given.
+    /// A map that preserves the order of its keys.
     Map(Vec<(Box<str>, Term)>),
 }
 
 impl Term {
-    /// A string.
+    /// Creates a string value.
     pub fn text(text: impl AsRef<str>) -> Self {
         Self::Text(text.as_ref().into())
     }
 
-    /// The whole number; a float does not count, even a whole one.
+    /// Returns the integer, if this is one. A float does not count, even if it is a whole number.
     pub fn as_integer(&self) -> Option<i64> {
         match self {
             Self::Integer(number) => Some(*number),
@@ -43,7 +43,7 @@ impl Term {
         }
     }
 
-    /// The string.
+    /// Returns the string, if this is one.
     pub fn as_text(&self) -> Option<&str> {
         match self {
             Self::Text(text) => Some(text),
@@ -51,7 +51,7 @@ impl Term {
         }
     }
 
-    /// The truth value.
+    /// Returns the boolean, if this is one.
     pub fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(truth) => Some(*truth),
@@ -59,7 +59,7 @@ impl Term {
         }
     }
 
-    /// The value of a map's key.
+    /// Returns the value of a key, if this is a map that has it.
     pub fn get(&self, key: &str) -> Option<&Term> {
         match self {
             Self::Map(entries) => entries
@@ -70,7 +70,7 @@ impl Term {
         }
     }
 
-    /// The number of levels of maps and lists; 0 for any other value.
+    /// Returns the number of nested levels of maps and lists, or 0 for any other value.
     pub fn depth(&self) -> usize {
         let below = match self {
             Self::List(elements) => elements.iter().map(Term::depth).max(),
@@ -80,7 +80,7 @@ impl Term {
         1 + below.unwrap_or(0)
     }
 
-    /// `[{<<"key">>,value},…]`, the way error texts list settings.
+    /// Formats entries as `[{<<"key">>,value},…]`, which is how error texts list settings.
     pub(crate) fn pairs(entries: &[(Box<str>, Term)]) -> String {
         let shown: Vec<String> = entries
             .iter()
@@ -89,8 +89,9 @@ impl Term {
         format!("[{}]", shown.join(","))
     }
 
-    /// The table of arguments that a map stands for: whole numbers become `long`, others `double`.
-    /// Keys longer than a short string are cut off the table; `storable::table_of` refuses them.
+    /// Converts a map to an argument table. Integers become `long` and other numbers `double`.
+    /// Entries whose key is too long for a short string are omitted, whereas `storable::table_of`
+    /// refuses them.
     // rabbitmq: arguments of the HTTP API
     pub fn to_table(&self) -> Table {
         let Self::Map(entries) = self else {
@@ -105,7 +106,7 @@ impl Term {
         table
     }
 
-    /// The AMQP value that this stands for in arguments.
+    /// Converts to the AMQP value that is used in arguments.
     pub fn to_value(&self) -> Value {
         match self {
             Self::Null => Value::Void,
@@ -119,7 +120,8 @@ impl Term {
     }
 }
 
-/// Widths are lost, text that is not UTF-8 is replaced: the loss of every JSON of arguments.
+/// The conversion is lossy, like any JSON form of arguments: widths are dropped and invalid UTF-8
+/// is replaced.
 impl From<&Value> for Term {
     fn from(value: &Value) -> Self {
         match value {
@@ -209,7 +211,7 @@ impl fmt::Display for Term {
     }
 }
 
-/// Text as a binary: `<<"abc">>`, with a mark when it is not plain ASCII.
+/// Displays text as an Erlang binary, `<<"abc">>`, with the suffix `/utf8` if it is not ASCII.
 pub(crate) struct Binary<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Binary<'_> {

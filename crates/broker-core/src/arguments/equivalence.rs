@@ -1,14 +1,15 @@
-//! How a redeclaration is compared with what exists, and in which words a difference is told.
+//! Compares a redeclaration with the existing object, and builds the refusal for a difference.
 //!
-//! Numbers are compared by value, whatever their width, and texts by their octets; everything else
-//! by type and value. A void stands for no argument where there is one, and differs from none.
+//! Integers are compared by value, whatever their width, and strings by their bytes. All other
+//! values must have the same type and value. A void value is reported as "none" when the other side
+//! has a value, but it is not equivalent to a missing argument.
 
 use amqp::Value;
 
 use super::show_value;
 use crate::refusal::{DeclareDifference, Refusal, Resource, Result};
 
-/// Compares a flag of a declaration.
+/// Compares a flag of a declaration, such as `durable`.
 pub(crate) fn compare_flag(
     key: &str,
     received: bool,
@@ -22,7 +23,7 @@ fn bool_name(flag: bool) -> &'static str {
     if flag { "true" } else { "false" }
 }
 
-/// Compares a word of a declaration, such as a type.
+/// Compares a string field of a declaration, such as the exchange type.
 pub(crate) fn compare_text(
     key: &str,
     received: &str,
@@ -79,7 +80,7 @@ pub(crate) fn compare_value(
     })
 }
 
-/// Whether two argument values count as the same.
+/// Returns whether two argument values are equivalent.
 pub(crate) fn is_same_argument(one: &Value, other: &Value) -> bool {
     if let (Some(one), Some(other)) = (one.as_i64(), other.as_i64()) {
         return one == other;

@@ -1,7 +1,7 @@
-//! From the metadata to definitions.
+//! Exports the metadata as definitions.
 //!
-//! Left out are things that come by themselves (standard exchanges, implicit bindings) and things
-//! that belong to one connection (exclusive queues and their bindings).
+//! An export omits objects that are created automatically (standard exchanges, implicit bindings)
+//! and objects that belong to one connection (exclusive queues and their bindings).
 
 use super::{
     BindingDefinition, Definitions, ExchangeDefinition, Exporter, GlobalParameterDefinition,
@@ -17,7 +17,7 @@ use crate::term::Term;
 const STANDARD_PREFIX: &str = "amq.";
 
 impl Definitions {
-    /// The definitions of the whole cluster.
+    /// Exports the whole cluster.
     pub fn of_cluster(metadata: &Metadata, exporter: &Exporter) -> Self {
         let vhosts = || metadata.vhosts();
         let of_all = |vhost: &Vhost| Some(vhost.name().clone());
@@ -50,7 +50,7 @@ impl Definitions {
         }
     }
 
-    /// The definitions of one vhost: no vhost is named in them, and no user.
+    /// Exports one vhost. The result contains no users, and its elements name no vhost.
     ///
     /// # Errors
     /// `VhostNotFound`.
@@ -154,7 +154,8 @@ fn limits(limits: &Limits) -> Term {
     )
 }
 
-/// Limits and operator policies are parameters, as RabbitMQ keeps them.
+/// Returns the runtime parameters, plus the vhost limits and operator policies, which RabbitMQ
+/// stores as parameters.
 fn parameters(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ParameterDefinition> {
     let parameter = |component: &str, name: &str, value| ParameterDefinition {
         value,
@@ -238,7 +239,7 @@ fn bindings(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<BindingDefinition> 
         .bindings()
         .filter(|binding| !belongs_to_connection(binding))
         .collect();
-    // Stable, so that bindings of one exchange stay in the order in which they were made.
+    // The sort is stable, so the bindings of each exchange stay in creation order.
     bindings.sort_by(|one, other| one.source.cmp(&other.source));
     bindings
         .iter()

@@ -1,8 +1,8 @@
-//! From definitions to changes.
+//! Turns definitions into metadata changes.
 //!
-//! Importing adds and updates, never deletes: queues and exchanges that exist are left as they are.
-//! Applying the changes in order gives what the definitions say. The plan's report names every
-//! element that yields no change.
+//! An import adds and updates, but never deletes. Existing queues and exchanges are left as they
+//! are. The changes must be applied in order. The plan's report names every element that yields no
+//! change.
 
 use amqp::Table;
 
@@ -25,15 +25,16 @@ use crate::settings::QueueKind;
 use crate::storable::table_of;
 use crate::term::Term;
 
-/// The hash that a user record is taken to have when it names none.
+/// The hashing algorithm of a user that names none.
 const HASHING_ALGORITHM_DEFAULT: &str = "rabbit_password_hashing_sha256";
-/// The same, when an older release than this wrote it.
+/// The algorithm assumed instead in files from releases before `SHA256_SINCE_RELEASE`.
 // rabbitmq: before 3.6.0
 const HASHING_ALGORITHM_OLD: &str = "rabbit_password_hashing_md5";
 const HASHING_RELEASE: (u32, u32) = (3, 6);
 
-/// Names with which every vhost begins, or that a broker gave: definitions do not make them.
-// rabbitmq: definitions import passes over them
+/// Returns whether the name is reserved for predeclared and server-named objects. An import does
+/// not create those.
+// rabbitmq: definitions import skips them
 fn is_predeclared(name: &str) -> bool {
     name.is_empty() || name.starts_with("amq.")
 }
@@ -50,8 +51,8 @@ pub struct ImportPlan {
 }
 
 impl Definitions {
-    /// Gives users that come with a password in the clear the hash and the algorithm that `hash` answers;
-    /// one that comes with a hash keeps it. To be called before `changes`, which knows hashes only.
+    /// Replaces each plaintext password with the hash and algorithm that `hash` returns. A user
+    /// that already has a hash keeps it. Call this before `changes`, which reads only hashes.
     // rabbitmq: definitions written by hand may hold passwords
     pub fn hash_passwords(&mut self, hash: impl Fn(&str) -> (Box<str>, Box<str>)) {
         for user in self.users.iter_mut().flatten() {
@@ -77,12 +78,13 @@ impl Definitions {
         }
     }
 
-    /// The changes that bring the metadata to what these definitions of a cluster say. Where queues will live is left open.
+    /// Returns the changes that import these cluster-wide definitions. The caller chooses where the
+    /// queues are placed.
     ///
     /// # Errors
-    /// `DefinitionsNameless`, and `DefinitionsVhostMissing` for an element of a vhost that neither exists nor is
-    /// defined, and those of `table_of` for arguments. Everything else shows when the changes are
-    /// applied.
+    /// `DefinitionsNameless`, `DefinitionsVhostMissing` for an element whose vhost neither exists
+    /// nor is defined, and those of `table_of` for arguments. Other errors occur only when the
+    /// changes are applied.
     pub fn changes(&self, metadata: &Metadata) -> Result<Vec<MetadataChange>> {
         Ok(self.plan(metadata)?.changes)
     }
@@ -104,12 +106,12 @@ impl Definitions {
         Ok(import.into_plan())
     }
 
-    /// An element whose name was forgotten would otherwise become one with an empty name, and a type that nobody knows
-    /// another one.
+    /// Refuses elements without a name and unknown default queue types. Otherwise the former would
+    /// be created with an empty name, and the latter would silently become another type.
     fn check_elements(&self) -> Result<()> {
         for vhost in self.vhosts.iter().flatten() {
             match vhost.queue_type() {
-                // Known elsewhere: no reason to do without the vhost.
+                // RabbitMQ supports streams, so the vhost is imported without this default.
                 Some("stream") => {}
                 name => drop(parse_default_queue_type(name)?),
             }
@@ -131,8 +133,8 @@ impl Definitions {
         }
     }
 
-    /// The changes that bring one vhost to what these definitions say; vhosts that they name are
-    /// ignored, users and permissions as well.
+    /// Returns the changes that import these definitions into one vhost. Any vhosts, users and
+    /// permissions in them are ignored.
     ///
     /// # Errors
     /// `DefinitionsVhostMissing`, and those of `table_of` for arguments.
@@ -159,9 +161,9 @@ impl Definitions {
 
 struct Import<'a> {
     metadata: &'a Metadata,
-    /// The one vhost that everything goes into.
+    /// The vhost that receives every element, in a single-vhost import.
     into: Option<VhostName>,
-    /// Vhosts that the definitions bring.
+    /// The vhosts that the definitions create or update.
     defined: Vec<VhostName>,
     changes: Vec<MetadataChange>,
     report: ImportReport,
@@ -216,7 +218,7 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Reports a queue or exchange that exists. `declaration` is only compared with it.
+    /// Reports a queue or exchange that already exists. `declaration` is only compared with it.
     fn keep_existing(&mut self, object: ImportedObject, declaration: Result<MetadataChange>) {
         match declaration.and_then(|change| self.metadata.check(&change)) {
             Ok(()) => self.report.unchanged += 1,
@@ -227,7 +229,7 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The vhost of an element, which must be there.
+    /// Returns the vhost that an element goes into. It must exist or be part of the definitions.
     fn vhost_of(&self, named: Option<&VhostName>) -> Result<VhostName> {
         let vhost = self
             .into
@@ -319,7 +321,7 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    // rabbitmq: in this order, so that a policy that is refused leaves the exchanges
+    // rabbitmq: imports in this order, so the exchanges exist even if a policy is refused
     fn in_vhosts(&mut self, definitions: &Definitions) -> Result<()> {
         self.exchanges(definitions)?;
         for policy in definitions.policies.iter().flatten() {
@@ -442,7 +444,8 @@ impl<'a> Import<'a> {
                 }
                 continue;
             }
-            // rabbitmq: a vhost that names a type gives it to queues whose arguments do not
+            // rabbitmq: a vhost's default queue type applies unless the queue's arguments name a
+            // type
             let names_type = found.is_some_and(|found| found.record().default_queue_type.is_some());
             let kind = queue.kind.as_deref().filter(|_| !names_type);
             let mut arguments = queue.arguments.clone();
@@ -476,7 +479,8 @@ impl<'a> Import<'a> {
         Ok(())
     }
 
-    /// Whether this is there when the definitions are in, as far as its name tells.
+    /// Returns whether the object will exist after the import, judging only by its name. An object
+    /// with a reserved name must exist already or be a standard exchange.
     fn is_made(&self, vhost: &VhostName, kind: ResourceKind, name: &str) -> bool {
         match (self.existing(vhost), kind) {
             _ if !is_predeclared(name) => true,
@@ -522,7 +526,7 @@ impl<'a> Import<'a> {
     }
 }
 
-/// Tags as a list of strings, or as one string with commas.
+/// Parses tags that are given as a list of strings or as one comma-separated string.
 pub fn parse_tags(tags: &Term) -> Vec<Box<str>> {
     let words: Vec<&str> = match tags {
         Term::Text(text) => text.split(',').collect(),
@@ -555,14 +559,14 @@ fn vhost_record(definition: &VhostDefinition) -> VhostRecord {
             .or(definition.tags.as_ref())
             .map(parse_tags)
             .unwrap_or_default(),
-        // A type that this broker has not is no reason to do without the vhost.
+        // An unsupported default type is dropped, so that the vhost is still imported.
         default_queue_type: parse_default_queue_type(definition.queue_type()).unwrap_or_default(),
         protected_from_deletion: protected_from_deletion.unwrap_or_default(),
         tracing: false,
     }
 }
 
-/// The default queue type that an operator names; `undefined` names none.
+/// Parses a default queue type. An empty string and `undefined` mean that none is set.
 ///
 /// # Errors
 /// `InvalidQueueType`.

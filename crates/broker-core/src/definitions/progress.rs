@@ -93,7 +93,7 @@ impl ImportProgress {
             MetadataChange::SetUserLimits { .. } | MetadataChange::SetVhostLimits { .. }
         );
         match (before, Stored::find(change, metadata)) {
-            // Exports have an empty set of limits for every user and virtual host.
+            // Exports contain an empty set of limits for every user and virtual host.
             (None, None) if is_limits => {}
             (None, None) if outcome.created() => self.report.created.push(object),
             (None, Some(_)) => self.report.created.push(object),
@@ -135,7 +135,8 @@ impl ImportProgress {
     }
 }
 
-/// The value of an object that an import can replace. Queues, exchanges and bindings have none.
+/// The stored value of an object that an import can replace. Queues, exchanges and bindings are
+/// never replaced, so they have no variant.
 #[derive(PartialEq)]
 enum Stored {
     User(UserRecord),

@@ -1,4 +1,4 @@
-//! What an import did, by the name of each object.
+//! The report of an import, which lists what happened to each object.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub struct ImportedObject {
     pub kind: &'static str,
     /// The virtual host, for an object that is in one.
     pub vhost: Option<VhostName>,
-    /// The name. Permissions have their user's name, parameters `COMPONENT/NAME`.
+    /// The name. Permissions are named by their user, parameters as `COMPONENT/NAME`.
     pub name: String,
 }
 
@@ -143,7 +143,7 @@ pub struct ImportReport {
     pub warnings: Vec<ImportNote>,
     /// The skipped queues whose type or features are not supported.
     pub unsupported_queues: Vec<(VhostName, QueueName)>,
-    /// Whether something was skipped or has no effect that works in RabbitMQ.
+    /// Whether something that works in RabbitMQ was skipped or has no effect.
     pub is_incomplete: bool,
 }
 
@@ -182,7 +182,8 @@ impl fmt::Display for ImportError {
             write!(f, "{object}: ")?;
         }
         match &self.refusal {
-            // The plan has checked the virtual host. RabbitMQ's text names neither.
+            // The plan has checked the virtual host, so the user is missing. RabbitMQ's text names
+            // neither.
             Refusal::VhostOrUserNotFound { user, .. } => {
                 write!(f, "user \"{user}\" is not defined")
             }

@@ -1,4 +1,4 @@
-//! Definitions out and in again, in RabbitMQ's shapes.
+//! Tests of importing and exporting definitions in RabbitMQ's format.
 
 use serde_json::{Value as Json, json};
 
@@ -275,7 +275,7 @@ fn elements_of_a_missing_vhost_stop_the_import() {
     );
 }
 
-// rabbitmq: a cluster whose vhosts default to streams can be taken over
+// rabbitmq: a cluster whose vhosts default to streams can still be migrated
 #[test]
 fn a_vhost_with_a_default_queue_type_that_is_not_here_goes_by_the_nodes() {
     let mut metadata = Metadata::new(Defaults::default());
@@ -302,7 +302,7 @@ fn a_vhost_that_names_a_type_gives_it_to_queues_whose_arguments_do_not() {
     assert_eq!(kind("argument"), QueueKind::Classic);
 }
 
-/// As every export of RabbitMQ has it.
+/// Every RabbitMQ export contains such objects.
 #[test]
 fn what_is_predeclared_or_has_a_brokers_name_is_passed_over_with_its_bindings() {
     let mut metadata = Metadata::new(Defaults::default());

@@ -1,4 +1,4 @@
-//! What definitions may contain that RabbitMQ 4 has retired, or that does not run here.
+//! Handles the parts of definitions that RabbitMQ 4 has retired or that SluiceMQ does not support.
 
 use crate::metadata::{Metadata, MetadataChange};
 use crate::names::{QueueName, VhostName};
@@ -8,7 +8,7 @@ use crate::term::Term;
 /// The global parameter that lists the streams which imports have skipped, for `sluicectl doctor`.
 pub const SKIPPED_STREAMS_PARAMETER: &str = "skipped_streams";
 
-/// The most streams that the parameter lists. The report and the log name all of them.
+/// The maximum number of streams in the parameter. The report and the log name all of them.
 const SKIPPED_STREAMS_MAX: usize = 100;
 
 /// Removes the retired keys from a policy's definition, and returns them.
@@ -61,7 +61,8 @@ pub(super) fn idle_policy_warning(policy: &PolicyForm) -> Option<&'static str> {
         .then_some("its federation keys are stored but do not run: federation is not supported")
 }
 
-/// Returns the change that adds streams to [`SKIPPED_STREAMS_PARAMETER`], unless it lists them.
+/// Returns the change that adds streams to [`SKIPPED_STREAMS_PARAMETER`], or `None` if there is
+/// nothing to add.
 pub fn record_skipped_streams(
     metadata: &Metadata,
     streams: &[(VhostName, QueueName)],

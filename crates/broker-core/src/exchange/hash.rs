@@ -1,7 +1,7 @@
-//! Exchanges that choose one destination by a hash.
+//! The consistent-hash and modulus-hash exchanges, which choose one destination by a hash.
 //!
-//! The hash is our own and stays the same for ever: a key must go to the same queue after an
-//! upgrade, or its order is lost.
+//! The hash function is implemented here and must never change. A key has to reach the same queue
+//! after an upgrade, or its messages lose their order.
 
 use amqp::Value;
 use rustc_hash::FxHashSet;
@@ -11,13 +11,13 @@ use super::table::Target;
 use crate::message_view::MessageView;
 use crate::refusal::BindingFault;
 
-/// Heaviest weight of one binding.
+/// The maximum weight of one binding.
 const WEIGHT_MAX: u32 = u32::MAX;
 
-/// What a message without the header or property hashes as: always the same.
+/// The bytes that are hashed when a message lacks the header or property.
 const MISSING: &[u8] = b"undefined";
 
-/// The weight that a binding key names.
+/// Parses a binding key as a weight.
 pub(crate) fn parse_weight(key: &str) -> Result<u32, BindingFault> {
     match key.parse::<i128>() {
         Err(_) => Err(BindingFault::WeightNotInteger(key.into())),
@@ -28,7 +28,7 @@ pub(crate) fn parse_weight(key: &str) -> Result<u32, BindingFault> {
     }
 }
 
-/// FNV-1a, with the finish of splitmix so that all bits count.
+/// FNV-1a, followed by the splitmix64 finalizer so that all bits are well mixed.
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
     let mut state: u64 = 0xcbf2_9ce4_8422_2325;
     for byte in bytes {
@@ -39,8 +39,8 @@ pub(crate) fn hash(bytes: &[u8]) -> u64 {
     state ^ (state >> 31)
 }
 
-/// Jump consistent hash (Lamping and Veach): a bucket below `buckets`; when buckets are added, a
-/// key stays or moves to a new one.
+/// Jump consistent hash (Lamping and Veach). Returns a bucket below `buckets`. When buckets are
+/// added, a key either keeps its bucket or moves to a new one.
 fn jump(mut key: u64, buckets: u64) -> u64 {
     let (mut bucket, mut next) = (0u64, 0u64);
     while next < buckets {
@@ -52,7 +52,7 @@ fn jump(mut key: u64, buckets: u64) -> u64 {
     bucket
 }
 
-/// One binding of a ring.
+/// One binding of a consistent-hash exchange.
 #[derive(Clone, Copy, Debug)]
 struct Weighted {
     sequence: u64,
@@ -60,14 +60,14 @@ struct Weighted {
     target: Target,
 }
 
-/// The ring of a consistent-hash exchange: each destination owns as many buckets as it weighs, in
-/// the order in which they were bound. A destination that is bound again keeps its first weight.
+/// The ring of a consistent-hash exchange. Each destination owns as many buckets as its weight, in
+/// binding order. A destination with several bindings has the weight of the oldest.
 #[derive(Clone, Debug)]
 pub(crate) struct ConsistentHash {
     source: HashSource,
-    /// By sequence.
+    /// Ordered by sequence number.
     bindings: Vec<Weighted>,
-    /// The end of each destination's buckets.
+    /// The exclusive end of each destination's range of buckets.
     ends: Vec<(u64, Target)>,
     owners: FxHashSet<Target>,
 }
@@ -151,7 +151,7 @@ fn hash_value(value: Option<&Value>) -> u64 {
     }
 }
 
-/// The destinations of a modulus-hash exchange, sorted, each with the number of its bindings.
+/// The destinations of a modulus-hash exchange, sorted by name, each with its number of bindings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ModulusHash {
     sorted: Vec<(Box<str>, Target, u32)>,

@@ -1,7 +1,7 @@
-//! Headers bindings: which headers a message must carry.
+//! The headers exchange, whose bindings list the headers that a message must carry.
 //!
-//! Values are compared by what they say, not by their width on the wire. Bindings are tried one by
-//! one; each was understood once, when it was made.
+//! Values are compared regardless of their width on the wire. Each binding is parsed once, when it
+//! is created. Routing tests the bindings one by one.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,23 @@ use crate::term::Binary;
 
 const X_MATCH: &str = "x-match";
 
-/// Whether all headers of the binding must be there, or one.
+/// Whether all headers of the binding must match, or any one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Quantity {
     All,
     Any,
 }
 
-/// A headers binding, understood.
+/// A parsed headers binding.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HeadersMatch {
     quantity: Quantity,
-    /// The headers that take part.
+    /// The binding arguments that take part in matching.
     wanted: Box<[(ShortString, Value)]>,
 }
 
 impl HeadersMatch {
-    /// Understands the arguments of a binding.
+    /// Parses the arguments of a binding.
     // rabbitmq docs: headers exchange, x-match
     pub(crate) fn parse(arguments: &Table) -> Result<Self, BindingFault> {
         let (quantity, with_x) = parse_mode(arguments.get(X_MATCH))?;
@@ -44,11 +44,11 @@ impl HeadersMatch {
         Ok(Self { quantity, wanted })
     }
 
-    /// Whether a message with these headers matches.
+    /// Returns whether a message with these headers matches.
     pub(crate) fn matches(&self, headers: &Table) -> bool {
         let mut found = self.wanted.iter().map(|(key, wanted)| {
             headers.get(key).is_some_and(|value| {
-                // A void asks for presence only.
+                // A void value only requires that the header is present.
                 matches!(wanted, Value::Void) || same_value(wanted, value)
             })
         });
@@ -59,7 +59,7 @@ impl HeadersMatch {
     }
 }
 
-/// A value as this exchange's error texts show it.
+/// Formats a value for this exchange's error texts, which show strings as Erlang binaries.
 fn shown(value: &Value) -> String {
     match value.as_bytes() {
         Some(octets) => Binary(&String::from_utf8_lossy(octets)).to_string(),
@@ -88,8 +88,8 @@ fn parse_mode(mode: Option<&Value>) -> Result<(Quantity, bool), BindingFault> {
     }
 }
 
-/// Whether two values say the same, whatever their width. An integer never equals a float, a
-/// string or a truth value.
+/// Returns whether two values are equal, ignoring their width. An integer never equals a float, a
+/// string or a boolean.
 pub(crate) fn same_value(one: &Value, other: &Value) -> bool {
     if let (Some(one), Some(other)) = (one.as_i64(), other.as_i64()) {
         return one == other;
@@ -129,7 +129,7 @@ fn same_table(one: &Table, other: &Table) -> bool {
     one.len() == other.len() && covers(one, other) && covers(other, one)
 }
 
-/// The bindings of a headers exchange, in the order in which they were made.
+/// The bindings of a headers exchange, in creation order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeadersTable {
     rules: BTreeMap<u64, (HeadersMatch, Target)>,

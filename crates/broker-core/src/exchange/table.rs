@@ -1,7 +1,7 @@
-//! The targets of an exchange's bindings, laid out so that its type finds them quickly.
+//! The routing table of one exchange: its bindings, indexed to suit the exchange type.
 //!
-//! A table is changed binding by binding and never built anew. It answers with targets, possibly
-//! several times the same; who gets a message once is the router's knowledge.
+//! A table is updated one binding at a time and never rebuilt. A lookup may return the same target
+//! several times. The router removes the duplicates.
 
 use amqp::Table;
 use rustc_hash::FxHashMap;
@@ -14,41 +14,41 @@ use super::{ExchangeKind, HashSource};
 use crate::ids::QueueId;
 use crate::message_view::MessageView;
 
-/// The place of an exchange in its vhost.
+/// The index of an exchange within its vhost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ExchangeSlot(pub(crate) u32);
 
-/// Where a binding leads.
+/// The resolved destination of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Target {
     Queue(QueueId),
     Exchange(ExchangeSlot),
 }
 
-/// What a table answers with.
+/// The result of a routing table lookup.
 pub(crate) type Targets = SmallVec<[Target; 8]>;
 
-/// What a message is matched by.
+/// The inputs of a routing table lookup.
 #[derive(Clone, Copy)]
 pub(crate) struct Probe<'a> {
-    /// The routing key, or one of the extra keys.
+    /// The routing key, or one of the `CC` and `BCC` keys.
     pub(crate) key: &'a [u8],
     pub(crate) message: &'a dyn MessageView,
-    /// A random number.
+    /// A random number, for the random exchange types.
     pub(crate) seed: u64,
-    /// Whether a queue's home is the publisher's node; none asks nobody: all are.
+    /// Returns whether a queue is on the publisher's node. `None` treats all queues as local.
     pub(crate) is_local: Option<&'a dyn Fn(QueueId) -> bool>,
 }
 
-/// One binding of a table.
+/// A binding, as it is added to or removed from a routing table.
 #[derive(Clone, Copy)]
 pub(crate) struct Bound<'a> {
     pub(crate) key: &'a str,
     pub(crate) arguments: &'a Table,
     pub(crate) target: Target,
-    /// Orders targets where their order decides.
+    /// The destination's name, by which a modulus-hash exchange orders its targets.
     pub(crate) name: &'a str,
-    /// Grows with each binding of the cluster.
+    /// A cluster-wide sequence number that increases with each new binding.
     pub(crate) sequence: u64,
 }
 
@@ -66,7 +66,7 @@ pub(crate) enum RoutingTable {
 }
 
 impl RoutingTable {
-    /// An empty table for exchanges that route by `kind`.
+    /// Creates an empty table for an exchange that routes like `kind`.
     pub(crate) fn new(kind: ExchangeKind, arguments: &Table) -> Self {
         match kind {
             ExchangeKind::Direct => Self::Direct(FxHashMap::default()),
@@ -85,7 +85,7 @@ impl RoutingTable {
         }
     }
 
-    /// Adds a binding that is not there yet. Its key and arguments have been checked.
+    /// Adds a binding. It must be new, and its key and arguments must have been validated.
     pub(crate) fn bind(&mut self, bound: Bound<'_>) {
         match self {
             Self::Direct(keys) => match keys.get_mut(bound.key.as_bytes()) {
@@ -110,7 +110,7 @@ impl RoutingTable {
         }
     }
 
-    /// Removes a binding that is there.
+    /// Removes an existing binding.
     pub(crate) fn unbind(&mut self, bound: Bound<'_>) {
         match self {
             Self::Direct(keys) => {
@@ -131,7 +131,7 @@ impl RoutingTable {
         }
     }
 
-    /// Appends the targets of a message.
+    /// Appends the targets of a message to `out`.
     pub(crate) fn route(&self, probe: Probe<'_>, out: &mut Targets) {
         match self {
             Self::Direct(keys) => {
@@ -155,7 +155,7 @@ impl RoutingTable {
         }
     }
 
-    /// Whether the answer is the same for every message of the same key.
+    /// Returns whether all messages with the same key have the same targets.
     pub(crate) fn depends_on_key_only(&self) -> bool {
         match self {
             Self::Direct(_) | Self::Fanout(_) | Self::Topic(_) | Self::ModulusHash(_) => true,
@@ -164,7 +164,8 @@ impl RoutingTable {
         }
     }
 
-    /// Whether every key has the same answer, so that asking once is enough.
+    /// Returns whether the table is queried only once per message, with the routing key, and not
+    /// again for each `CC` and `BCC` key.
     pub(crate) fn ignores_keys(&self) -> bool {
         match self {
             Self::Fanout(_) | Self::Headers(_) | Self::Random(_) | Self::LocalRandom(_) => true,
@@ -174,10 +175,10 @@ impl RoutingTable {
     }
 }
 
-/// From here on a set is searched by hash and no longer entry by entry.
+/// A set with more targets than this uses a hash index instead of a linear scan.
 const TARGETS_SCANNED_MAX: usize = 16;
 
-/// Targets, each once, with the number of bindings that lead there.
+/// A set of targets that counts the bindings to each.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TargetSet {
     entries: SmallVec<[(Target, u32); 1]>,
@@ -234,7 +235,7 @@ impl TargetSet {
         self.shrink();
     }
 
-    /// Gives memory back when most of it is unused.
+    /// Frees memory when most of it is unused.
     fn shrink(&mut self) {
         if self.entries.len() <= TARGETS_SCANNED_MAX / 2 {
             self.places = None;
@@ -244,7 +245,7 @@ impl TargetSet {
         }
     }
 
-    /// The first suitable target from a random place on.
+    /// Returns the first suitable target, starting at a position that `seed` selects.
     fn pick(&self, seed: u64, suits: impl Fn(Target) -> bool) -> Option<Target> {
         let count = self.entries.len();
         let start = usize::try_from(seed % count.max(1) as u64).unwrap_or_default();

@@ -1,8 +1,9 @@
-//! Topic bindings as a trie of words.
+//! The topic exchange, which stores its binding keys in a trie of words.
 //!
-//! A key is walked word by word with the set of nodes that the words so far lead to, so that no
-//! key and no binding makes the walk go back: its cost is words × nodes reached. Every binding is
-//! one path; binding and unbinding touch that path only.
+//! A word is a dot-separated segment of a key. Routing consumes the key word by word and keeps the
+//! set of nodes that the words so far lead to. It never backtracks, so its cost is the number of
+//! words times the number of nodes reached. Each binding is one path in the trie, and binding or
+//! unbinding touches only that path.
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -13,13 +14,13 @@ use crate::refusal::{BindingFault, TOPIC_HASHES_MAX};
 const STAR: &[u8] = b"*";
 const HASH: &[u8] = b"#";
 
-/// The place of a node; `NO_NODE` is none.
+/// An index into `TopicTrie::nodes`, or `NO_NODE`.
 type NodeIndex = u32;
 
 const NO_NODE: NodeIndex = NodeIndex::MAX;
 const ROOT: NodeIndex = 0;
 
-/// Refuses keys that would make a walk expensive.
+/// Refuses a binding key with so many `#` words that routing would be expensive.
 pub(crate) fn check_key(key: &str) -> Result<(), BindingFault> {
     let count = words(key.as_bytes()).filter(|word| *word == HASH).count();
     if count > TOPIC_HASHES_MAX {
@@ -31,15 +32,15 @@ pub(crate) fn check_key(key: &str) -> Result<(), BindingFault> {
     Ok(())
 }
 
-/// The words of a key; the empty key has none.
+/// Splits a key into words. The empty key has none.
 // amqp 3.1.3.3
 pub(crate) fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     let count = if key.is_empty() { 0 } else { usize::MAX };
     key.split(|byte| *byte == b'.').take(count)
 }
 
-/// Whether a binding key matches a routing key: the rule itself, for explanations and as the
-/// trie's judge.
+/// Returns whether a binding key matches a routing key. This direct implementation of the rule
+/// serves route explanations, and is the reference that the trie is tested against.
 pub(crate) fn key_matches(binding_key: &[u8], routing_key: &[u8]) -> bool {
     let pattern: Vec<&[u8]> = words(binding_key).collect();
     let key: Vec<&[u8]> = words(routing_key).collect();
@@ -63,7 +64,7 @@ fn words_match(pattern: &[&[u8]], key: &[&[u8]]) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct TopicTrie {
     nodes: Vec<Node>,
-    /// Nodes that no path uses.
+    /// Unused slots of `nodes`.
     free: Vec<NodeIndex>,
 }
 
@@ -72,8 +73,8 @@ struct Node {
     literals: FxHashMap<Box<[u8]>, NodeIndex>,
     star: NodeIndex,
     hash: NodeIndex,
-    /// Whether a `#` is on the path to this node, itself excluded. Only such a node can be reached
-    /// more than once in one walk.
+    /// Whether an ancestor of this node is a `#`. Only such a node can be reached more than once in
+    /// one walk.
     under_hash: bool,
     targets: TargetSet,
 }
@@ -154,7 +155,7 @@ impl TopicTrie {
         self.prune(at, path);
     }
 
-    /// Appends the targets of all bindings that match.
+    /// Appends the targets of all matching bindings to `out`.
     pub(crate) fn route(&self, key: &[u8], out: &mut Targets) {
         let mut walk = Walk {
             trie: self,
@@ -196,7 +197,7 @@ impl TopicTrie {
         child
     }
 
-    /// Frees the end of a path that no binding uses any more.
+    /// Frees the trailing nodes of a path that no binding uses any more.
     fn prune(&mut self, last: NodeIndex, mut path: SmallVec<[(NodeIndex, &[u8]); 8]>) {
         let mut at = last;
         while let Some((parent, word)) = path.pop() {
@@ -212,7 +213,7 @@ impl TopicTrie {
         self.shrink();
     }
 
-    /// An empty trie keeps nothing.
+    /// Releases the memory of an empty trie.
     fn shrink(&mut self) {
         if self.nodes.len() == self.free.len() + 1 {
             self.nodes.truncate(1);
@@ -222,12 +223,12 @@ impl TopicTrie {
     }
 }
 
-/// The nodes that the words so far lead to.
+/// The state of one lookup: the nodes that the words so far lead to.
 struct Walk<'a> {
     trie: &'a TopicTrie,
-    /// Reached by exactly the words so far.
+    /// The nodes whose path matches exactly the words so far.
     reached: SmallVec<[NodeIndex; 16]>,
-    /// `#` nodes: once reached they stay, since they take every further word.
+    /// The `#` nodes reached so far. They stay active because they match every further word.
     hashes: SmallVec<[NodeIndex; 8]>,
 }
 
@@ -247,7 +248,7 @@ impl Walk<'_> {
         }
         let node = self.trie.node(hash);
         if !node.under_hash && node.is_leaf() {
-            // Matches whatever follows: nothing to walk on.
+            // A trailing `#` matches whatever follows, so its targets are final.
             out.extend(node.targets.iter());
             return;
         }

@@ -1,4 +1,5 @@
-//! The one door: each change finds the rule that judges it and the deed that carries it out.
+//! The entry points for metadata changes. They dispatch each change to the functions that validate
+//! and apply it.
 
 use super::event::MetadataEvent;
 use super::reconfigure::Changed;
@@ -10,15 +11,15 @@ use crate::names::UserName;
 use crate::refusal::Result;
 
 impl Metadata {
-    /// Carries out a change.
+    /// Applies a change and returns its events.
     ///
     /// # Errors
-    /// Any refusal of the rules; nothing has changed then.
+    /// Any refusal. The metadata is then unchanged.
     pub fn apply(&mut self, change: &MetadataChange) -> Result<Outcome> {
         self.apply_as(change, None)
     }
 
-    /// Carries out a change that `author` asked for. A new exchange records its author.
+    /// Applies a change that `author` requested. A new exchange records its author.
     ///
     /// # Errors
     /// Those of [`Metadata::apply`].
@@ -35,7 +36,7 @@ impl Metadata {
         Ok(Outcome { events })
     }
 
-    /// The verdict that `apply` would give, without changing anything.
+    /// Returns whether `apply` would accept the change, without modifying anything.
     ///
     /// # Errors
     /// Those of `apply`.

@@ -1,4 +1,4 @@
-//! Bindings are made and undone.
+//! Creates and removes bindings.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::names::{ExchangeName, VhostName};
 use crate::refusal::{Refusal, Result};
 use crate::settings::QueueKind;
 
-/// The binding that a request names.
+/// The binding that a bind or unbind request describes.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted<'a> {
     pub(super) source: &'a ExchangeName,
@@ -26,7 +26,7 @@ pub(super) struct Wanted<'a> {
     pub(super) arguments: &'a Table,
 }
 
-/// The two ends of a binding, found.
+/// The resolved source and destination of a binding.
 #[derive(Clone, Copy)]
 pub(super) struct Ends {
     source: ExchangeSlot,
@@ -125,7 +125,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Whether a request to unbind is in order, and the binding, if it exists.
+    /// Validates an unbind request. Returns the binding if it exists.
     pub(super) fn check_unbind(
         &self,
         vhost: &VhostName,
@@ -134,7 +134,7 @@ impl Metadata {
     ) -> Result<Option<(Ends, Arc<Binding>)>> {
         let found = self.vhost(vhost)?;
         wanted.check_not_default()?;
-        // rabbitmq: unbinding what is not there is no error.
+        // rabbitmq: removing a binding that does not exist is not an error.
         let Ok(ends) = find_ends(found, wanted) else {
             return Ok(None);
         };
@@ -164,7 +164,7 @@ impl Metadata {
     }
 }
 
-/// The source is named first when both ends are missing.
+/// Looks up the source and the destination. If both are missing, the refusal names the source.
 fn find_ends(vhost: &Vhost, wanted: Wanted<'_>) -> Result<Ends> {
     let no_exchange = |exchange: &ExchangeName| Refusal::ExchangeNotFound {
         exchange: exchange.clone(),
@@ -185,7 +185,7 @@ fn find_ends(vhost: &Vhost, wanted: Wanted<'_>) -> Result<Ends> {
     Ok(Ends { source, target })
 }
 
-/// Another connection's exclusive queue cannot be bound.
+/// Refuses a destination that is an exclusive queue of another connection.
 fn check_lock(
     vhost: &Vhost,
     destination: &Destination,

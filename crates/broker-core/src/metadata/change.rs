@@ -1,7 +1,8 @@
-//! Every change of the topology, as data: what travels through the one door, and through the log.
+//! The commands of the metadata state machine, as they are logged and passed to `Metadata::apply`.
 //!
-//! A change carries all that is not deterministic (generated names, owners, hashes, counts of the
-//! moment). Stored for ever: fields are added with `#[serde(default)]`, never renamed.
+//! A change carries every input that is not deterministic: generated names, owners, password hashes
+//! and current counts. Logged changes must stay readable by all later releases, so add fields with
+//! `#[serde(default)]` and never rename one.
 
 use amqp::Table;
 use serde::{Deserialize, Serialize};
@@ -13,64 +14,65 @@ use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
 use crate::term::Term;
 
-/// One change.
+/// One change to the metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum MetadataChange {
-    /// Creates a vhost with its standard exchanges, or replaces what is said of it.
+    /// Creates a vhost with its standard exchanges, or replaces the record of an existing one.
     PutVhost {
         vhost: VhostName,
         record: VhostRecord,
     },
-    /// Deletes a vhost and all that is in it. Missing: nothing.
+    /// Deletes a vhost and everything in it. Does nothing if the vhost does not exist.
     DeleteVhost { vhost: VhostName },
-    /// Sets or lifts the protection from deletion.
+    /// Enables or disables the deletion protection of a vhost.
     ProtectVhost { vhost: VhostName, protected: bool },
-    /// Starts or stops the firehose.
+    /// Starts or stops the firehose tracer of a vhost.
     TraceVhost { vhost: VhostName, tracing: bool },
-    /// Replaces the values that queues of the vhost go by when nothing else names one.
+    /// Replaces the vhost defaults: the queue settings that apply unless a policy or an argument
+    /// overrides them.
     SetVhostDefaults { vhost: VhostName, definition: Term },
     /// Replaces all limits of a vhost.
     SetVhostLimits { vhost: VhostName, limits: Term },
-    /// Sets one limit.
+    /// Sets one limit of a vhost.
     SetVhostLimit {
         vhost: VhostName,
         name: Box<str>,
         value: Term,
     },
-    /// Lifts one limit.
+    /// Removes one limit of a vhost.
     ClearVhostLimit { vhost: VhostName, name: Box<str> },
 
-    /// Creates a user or replaces password and tags.
+    /// Creates a user, or replaces the password and tags of an existing one.
     PutUser {
         user: UserName,
         password_hash: Box<str>,
         hashing_algorithm: Box<str>,
         tags: Vec<Box<str>>,
     },
-    /// Deletes a user and the permissions. Missing: nothing.
+    /// Deletes a user and the user's permissions. Does nothing if the user does not exist.
     DeleteUser { user: UserName },
-    /// Replaces the password only.
+    /// Replaces a user's password.
     SetPassword {
         user: UserName,
         password_hash: Box<str>,
         hashing_algorithm: Box<str>,
     },
-    /// Replaces the tags only.
+    /// Replaces a user's tags.
     SetUserTags { user: UserName, tags: Vec<Box<str>> },
     /// Replaces all limits of a user.
     SetUserLimits { user: UserName, limits: Term },
-    /// Sets one limit.
+    /// Sets one limit of a user.
     SetUserLimit {
         user: UserName,
         name: Box<str>,
         value: Term,
     },
-    /// Lifts one limit.
+    /// Removes one limit of a user.
     ClearUserLimit { user: UserName, name: Box<str> },
 
-    /// Sets the three patterns of a user in a vhost.
+    /// Sets the permissions of a user in a vhost.
     SetPermission {
         user: UserName,
         vhost: VhostName,
@@ -78,9 +80,9 @@ pub enum MetadataChange {
         write: Box<str>,
         read: Box<str>,
     },
-    /// Takes them away: the user has no access to the vhost.
+    /// Removes the permissions of a user in a vhost, and with them the access to it.
     ClearPermission { user: UserName, vhost: VhostName },
-    /// Sets the two patterns of a user for the keys of an exchange.
+    /// Sets the topic permissions of a user for an exchange.
     SetTopicPermission {
         user: UserName,
         vhost: VhostName,
@@ -88,7 +90,8 @@ pub enum MetadataChange {
         write: Box<str>,
         read: Box<str>,
     },
-    /// Takes them away, of one exchange or of all.
+    /// Removes the topic permissions of a user for one exchange, or for all if `exchange` is
+    /// `None`.
     ClearTopicPermission {
         user: UserName,
         vhost: VhostName,
@@ -101,13 +104,13 @@ pub enum MetadataChange {
         scope: PolicyScope,
         policy: PolicyForm,
     },
-    /// Deletes one.
+    /// Deletes a policy or an operator policy.
     DeletePolicy {
         vhost: VhostName,
         scope: PolicyScope,
         name: Box<str>,
     },
-    /// Replaces all policies and vhost defaults that came from files by these: all or none.
+    /// Atomically replaces all policies and vhost defaults that came from policy files.
     ReplaceFilePolicies {
         policies: Vec<FilePolicy>,
         #[serde(default)]
@@ -121,18 +124,18 @@ pub enum MetadataChange {
         name: Box<str>,
         value: Term,
     },
-    /// Deletes one.
+    /// Deletes a runtime parameter.
     ClearParameter {
         component: Box<str>,
         vhost: VhostName,
         name: Box<str>,
     },
-    /// Sets a parameter of the whole cluster.
+    /// Sets a cluster-wide parameter.
     SetGlobalParameter { name: Box<str>, value: Term },
-    /// Deletes one.
+    /// Deletes a cluster-wide parameter.
     ClearGlobalParameter { name: Box<str> },
 
-    /// Declares an exchange, or finds an equal one.
+    /// Creates an exchange, or confirms that an equivalent one exists.
     DeclareExchange {
         vhost: VhostName,
         exchange: ExchangeName,
@@ -142,36 +145,38 @@ pub enum MetadataChange {
         internal: bool,
         arguments: Table,
     },
-    /// Deletes one. Missing: nothing.
+    /// Deletes an exchange. Does nothing if it does not exist.
     DeleteExchange {
         vhost: VhostName,
         exchange: ExchangeName,
         if_unused: bool,
     },
 
-    /// Declares a queue, or finds an equal one.
+    /// Creates a queue, or confirms that an equivalent one exists.
     DeclareQueue(QueueDeclaration),
-    /// Deletes a queue by name, for a client. Missing: nothing.
+    /// Deletes a queue by name, on behalf of a client. Does nothing if it does not exist.
     DeleteQueue(QueueDeletion),
-    /// Deletes a queue by id, for the broker. Missing: nothing.
+    /// Deletes a queue by id, on behalf of the broker. Does nothing if it does not exist.
     RemoveQueue { queue: QueueId, why: QueueGone },
-    /// Deletes the exclusive queues of a connection that has ended.
+    /// Deletes the exclusive queues of a closed connection.
     EndConnection { connection: ConnectionId },
-    /// Deletes what does not outlive a restart: of one node, or of all.
+    /// Deletes the queues that do not survive a restart, on one node or, with `None`, on all.
     DropTransient { node: Option<NodeId> },
 
-    /// Binds. Bound already: nothing.
+    /// Creates a binding. Does nothing if it exists already.
     Bind {
         vhost: VhostName,
         source: ExchangeName,
         destination: Destination,
         key: Box<str>,
         arguments: Table,
-        /// Who asks, for the lock of exclusive queues; `None` is an operator.
+        /// The requesting connection, which must own an exclusive destination queue. `None` for an
+        /// operator.
         #[serde(default)]
         connection: Option<ConnectionId>,
     },
-    /// Unbinds. Not bound, or an end missing: nothing.
+    /// Removes a binding. Does nothing if the binding, its source or its destination does not
+    /// exist.
     Unbind {
         vhost: VhostName,
         source: ExchangeName,
@@ -182,28 +187,31 @@ pub enum MetadataChange {
         connection: Option<ConnectionId>,
     },
 
-    /// A node is one of the cluster, at this address (`host:port`).
+    /// Adds a node to the cluster, or updates its address (`host:port`).
     JoinNode {
         node: NodeId,
         address: Box<str>,
-        /// Whether an operator says so, which brings back one that was forgotten.
+        /// Whether an operator requested the join. Only then may a forgotten node rejoin.
         #[serde(default)]
         recall: bool,
     },
-    /// A node is one of the cluster no more. What lived on it alone is deleted.
+    /// Removes a node from the cluster, and deletes the queues that existed only on that node.
     ForgetNode { node: NodeId },
-    /// Gives the cluster an id, unless it has one. Not to be proposed while a node runs release 0.1.0.
+    /// Gives the cluster an id, unless it has one. Must not be proposed while any node runs release
+    /// 0.1.0.
     AssignClusterId { id: Box<str> },
-    /// Makes a node the home of all queues. Logged only when a standalone node becomes a cluster.
+    /// Makes a node the home node of all queues. Logged only when a standalone node becomes a
+    /// cluster.
     AssignHome { node: NodeId },
-    /// An operator takes a node out of a replica group, or puts it in: what is done unasked must not undo that.
+    /// Records that an operator added a node to a replica group or removed it, so that automatic
+    /// membership changes do not undo that.
     SetMember {
         group: u32,
         node: NodeId,
         is_wanted: bool,
     },
 
-    /// Replaces the defaults and limits of the whole cluster.
+    /// Replaces the cluster-wide defaults and limits.
     SetDefaults { defaults: Defaults },
 }
 
@@ -212,32 +220,33 @@ pub enum MetadataChange {
 pub struct QueueDeclaration {
     /// The vhost.
     pub vhost: VhostName,
-    /// The name, already generated when the client left it to the broker.
+    /// The queue name. For a server-named queue, this is the generated name.
     pub queue: QueueName,
-    /// Whether the broker made the name.
+    /// Whether the broker generated the name.
     #[serde(default)]
     pub server_named: bool,
-    /// Outlives a restart.
+    /// Whether the queue survives a restart.
     pub durable: bool,
-    /// For `connection` only.
+    /// Whether only `connection` may use the queue.
     pub exclusive: bool,
-    /// Deleted with its last consumer.
+    /// Whether the queue is deleted when its last consumer is gone.
     pub auto_delete: bool,
-    /// `x-…`.
+    /// The optional arguments (`x-…`).
     pub arguments: Table,
-    /// Who asks; `None` is an operator.
+    /// The requesting connection, or `None` for an operator.
     #[serde(default)]
     pub connection: Option<ConnectionId>,
-    /// The user who asks: the queue counts towards that limit. `None` is an operator.
+    /// The requesting user, whose queue limit applies, or `None` for an operator.
     #[serde(default)]
     pub user: Option<UserName>,
-    /// The node that asks, where a classic queue will live.
+    /// The requesting node, which becomes the home node of a classic queue.
     #[serde(default)]
     pub node: NodeId,
-    /// Of how many replica groups a quorum queue joins one; at least 1. The node that asks knows.
+    /// The number of replica groups that quorum queues are spread over, at least 1. The requesting
+    /// node supplies it.
     #[serde(default = "one_group")]
     pub groups: u32,
-    /// The very group that it joins, from 0, where the node that asks has chosen one.
+    /// The replica group to use, counted from 0, if the requesting node has chosen one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<u32>,
 }
@@ -246,43 +255,43 @@ fn one_group() -> u32 {
     1
 }
 
-/// The fields of `queue.delete`, with what the queue held when it was asked.
+/// The fields of `queue.delete`, with the queue's counts at the time of the request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct QueueDeletion {
     /// The vhost.
     pub vhost: VhostName,
-    /// The name.
+    /// The queue name.
     pub queue: QueueName,
-    /// Who asks; `None` is an operator.
+    /// The requesting connection, or `None` for an operator.
     #[serde(default)]
     pub connection: Option<ConnectionId>,
-    /// Only without consumers.
+    /// Whether to refuse if the queue has consumers.
     #[serde(default)]
     pub if_unused: bool,
-    /// Only without ready messages.
+    /// Whether to refuse if the queue has ready messages.
     #[serde(default)]
     pub if_empty: bool,
-    /// Consumers at this moment.
+    /// The number of consumers at the time of the request.
     #[serde(default)]
     pub consumers: u64,
-    /// Ready messages at this moment.
+    /// The number of ready messages at the time of the request.
     #[serde(default)]
     pub ready: u64,
 }
 
-/// Why a queue is gone.
+/// The reason why a queue was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueGone {
-    /// Its last consumer went.
+    /// It was an auto-delete queue and lost its last consumer.
     AutoDeleted,
     /// A client or an operator deleted it.
     Deleted,
-    /// Nobody used it for too long.
+    /// It was unused for longer than its expiry time.
     Expired,
-    /// The connection that owned it ended.
+    /// It was exclusive, and its connection closed.
     OwnerGone,
-    /// It lived on a node that the cluster has forgotten.
+    /// Its home node was removed from the cluster.
     NodeForgotten,
     /// It was transient, and its node restarted.
     Restarted,
@@ -290,22 +299,22 @@ pub enum QueueGone {
     VhostDeleted,
 }
 
-/// A policy that a file holds.
+/// A policy from a policy file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FilePolicy {
-    /// Its vhost; must exist.
+    /// The vhost, which must exist.
     pub vhost: VhostName,
-    /// Policy or operator policy.
+    /// Whether it is a policy or an operator policy.
     pub scope: PolicyScope,
-    /// What it says.
+    /// The unparsed policy.
     pub policy: PolicyForm,
 }
 
-/// The defaults of a vhost that a file holds.
+/// The vhost defaults from a policy file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FileDefaults {
-    /// The vhost; must exist.
+    /// The vhost, which must exist.
     pub vhost: VhostName,
-    /// What its queues go by when nothing else says more.
+    /// The queue settings that apply unless a policy or an argument overrides them.
     pub definition: Term,
 }

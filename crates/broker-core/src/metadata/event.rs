@@ -1,5 +1,7 @@
-//! What followed from a change, as data. The broker acts on these: starts and stops queues, closes
-//! connections, reconfigures, tells the HTTP API whether a thing was created.
+//! The events that a metadata change produces.
+//!
+//! The broker acts on them: it starts, stops and reconfigures queues, closes connections, and
+//! reports to the HTTP API whether an object was created.
 
 use std::sync::Arc;
 
@@ -11,15 +13,15 @@ use crate::ids::NodeId;
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::PolicyScope;
 
-/// What followed from one change, in the order in which it happened.
+/// The result of an accepted change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Empty when the change found everything as it wanted it.
+    /// The events, in the order in which they happened. May be empty if there was nothing to do.
     pub events: Vec<MetadataEvent>,
 }
 
 impl Outcome {
-    /// The queue that a `DeclareQueue` created or found.
+    /// Returns the queue that a `DeclareQueue` created or found.
     pub fn declared_queue(&self) -> Option<&Arc<QueueRecord>> {
         self.events.iter().find_map(|event| match event {
             MetadataEvent::QueueDeclared { record, .. } => Some(record),
@@ -27,7 +29,8 @@ impl Outcome {
         })
     }
 
-    /// Whether the change made a thing that did not exist: HTTP says 201 then, else 204.
+    /// Returns whether the change created an object. The HTTP API then responds with 201 instead of
+    /// 204.
     pub fn created(&self) -> bool {
         self.events.iter().any(|event| {
             matches!(
@@ -46,47 +49,49 @@ impl Outcome {
         })
     }
 
-    /// Whether a `Delete…` or a `Clear…` found what it wanted to remove: HTTP says 404 if not.
+    /// Returns whether there are no events. After a `Delete…` or `Clear…` change this means that
+    /// the object did not exist, and the HTTP API responds with 404.
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
 }
 
-/// One thing that followed.
+/// One effect of a change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum MetadataEvent {
-    /// A vhost was created, or what is said of it replaced.
+    /// A vhost was created, or its record or defaults were replaced.
     VhostPut { vhost: VhostName, created: bool },
-    /// A vhost is gone; its queues and exchanges were reported before. Its connections close.
+    /// A vhost was deleted, and its connections must be closed. The events for its queues and
+    /// exchanges precede this one.
     VhostDeleted { vhost: VhostName },
     /// The firehose of a vhost was started or stopped.
     VhostTracing { vhost: VhostName, tracing: bool },
-    /// Limits of a vhost changed.
+    /// The limits of a vhost changed.
     VhostLimitsChanged { vhost: VhostName },
 
-    /// A user was created, or password or tags replaced.
+    /// A user was created, or a user's password or tags were replaced.
     UserPut { user: UserName, created: bool },
-    /// A user is gone. Its connections close.
+    /// A user was deleted, and the user's connections must be closed.
     UserDeleted { user: UserName },
-    /// Limits of a user changed.
+    /// The limits of a user changed.
     UserLimitsChanged { user: UserName },
-    /// A user's patterns in a vhost were set.
+    /// A user's permissions in a vhost were set.
     PermissionSet {
         user: UserName,
         vhost: VhostName,
         created: bool,
     },
-    /// A user lost a vhost.
+    /// A user's permissions in a vhost were removed.
     PermissionCleared { user: UserName, vhost: VhostName },
-    /// A user's patterns for the keys of an exchange were set.
+    /// A user's topic permissions for an exchange were set.
     TopicPermissionSet {
         user: UserName,
         vhost: VhostName,
         exchange: ExchangeName,
         created: bool,
     },
-    /// They were taken away.
+    /// A user's topic permissions for an exchange were removed.
     TopicPermissionCleared {
         user: UserName,
         vhost: VhostName,
@@ -100,72 +105,72 @@ pub enum MetadataEvent {
         policy: Arc<str>,
         created: bool,
     },
-    /// A policy is gone.
+    /// A policy was deleted.
     PolicyDeleted {
         vhost: VhostName,
         scope: PolicyScope,
         policy: Arc<str>,
     },
-    /// A queue goes by another policy or by other settings: reconfigure it.
+    /// A queue's policies, settings or home node changed, so the broker must reconfigure it.
     QueueReconfigured { record: Arc<QueueRecord> },
-    /// An exchange goes by another policy.
+    /// An exchange's policy changed.
     ExchangeReconfigured { record: Arc<ExchangeRecord> },
 
-    /// A parameter was set.
+    /// A runtime parameter was set.
     ParameterSet {
         component: Box<str>,
         vhost: VhostName,
         name: Box<str>,
         created: bool,
     },
-    /// A parameter is gone.
+    /// A runtime parameter was deleted.
     ParameterCleared {
         component: Box<str>,
         vhost: VhostName,
         name: Box<str>,
     },
-    /// A parameter of the whole cluster was set.
+    /// A cluster-wide parameter was set.
     GlobalParameterSet { name: Box<str>, created: bool },
-    /// A parameter of the whole cluster is gone.
+    /// A cluster-wide parameter was deleted.
     GlobalParameterCleared { name: Box<str> },
 
-    /// An exchange was created, or an equal one found.
+    /// An exchange was created, or an equivalent one existed.
     ExchangeDeclared {
         record: Arc<ExchangeRecord>,
         created: bool,
     },
-    /// An exchange is gone; `auto` when it was auto-delete and lost its last binding.
+    /// An exchange was deleted. `auto` is set if it was auto-delete and lost its last binding.
     ExchangeDeleted {
         record: Arc<ExchangeRecord>,
         auto: bool,
     },
-    /// A queue was created, or an equal one found.
+    /// A queue was created, or an equivalent one existed.
     QueueDeclared {
         record: Arc<QueueRecord>,
         created: bool,
     },
-    /// A queue is gone.
+    /// A queue was deleted.
     QueueDeleted {
         record: Arc<QueueRecord>,
         why: QueueGone,
     },
-    /// A binding was made, or found.
+    /// A binding was created, or it existed already.
     Bound {
         vhost: VhostName,
         binding: Arc<Binding>,
         created: bool,
     },
-    /// A binding is gone.
+    /// A binding was removed.
     Unbound {
         vhost: VhostName,
         binding: Arc<Binding>,
     },
 
-    /// A node is one of the cluster, at this address.
+    /// A node joined the cluster, or its address changed.
     NodeJoined { node: NodeId, address: Box<str> },
-    /// A node is one of the cluster no more.
+    /// A node was removed from the cluster.
     NodeForgotten { node: NodeId },
-    /// The cluster has an id now.
+    /// The cluster was given its id.
     ClusterIdAssigned,
 
     /// The cluster's defaults changed.

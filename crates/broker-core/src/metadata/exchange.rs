@@ -1,4 +1,4 @@
-//! Exchanges are declared, redeclared and deleted, also by themselves.
+//! Declares and deletes exchanges, including the cascading deletion of auto-delete exchanges.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -18,14 +18,14 @@ use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::Policy;
 use crate::refusal::{Refusal, Resource, ResourceKind, Result};
 
-/// Names that only the broker gives.
+/// The prefix of the names that only the broker may assign.
 pub(super) const RESERVED_PREFIX: &str = "amq.";
 
-/// Exchanges that the broker has in every vhost without a record: what is published to them is
-/// for the broker.
+/// The control exchanges. They exist in every vhost without a record, and a message published to
+/// one is a request to the broker itself.
 pub const BUILT_IN_DOORS: [&str; 2] = ["sluicemq.deadline", "sluicemq.reason"];
 
-/// The exchange that a declaration wants.
+/// The fields of `exchange.declare`.
 pub(super) struct Wanted<'a> {
     pub(super) exchange: &'a ExchangeName,
     pub(super) exchange_type: &'a str,
@@ -35,14 +35,15 @@ pub(super) struct Wanted<'a> {
     pub(super) arguments: &'a Table,
 }
 
-/// What a declaration that may be carried out will do.
+/// What a valid declaration will do.
 pub(super) enum Verdict {
     Create(ExchangeKind),
     Exists(Arc<ExchangeRecord>),
 }
 
 impl Metadata {
-    /// The checks in RabbitMQ's order: default exchange, type, then existing or new.
+    /// Validates a declaration in RabbitMQ's order: the default exchange, the type, then either
+    /// equivalence with the existing exchange or the rules for a new one.
     // rabbitmq: exchange.declare
     pub(super) fn check_declare_exchange(
         &self,
@@ -157,7 +158,7 @@ impl Metadata {
         store
     }
 
-    /// Whether an exchange may be deleted, and whether there is one.
+    /// Validates a deletion. Returns whether the exchange exists.
     pub(super) fn check_delete_exchange(
         &self,
         vhost: &VhostName,
@@ -197,7 +198,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Removes an exchange, and all auto-delete ones that lose their last binding by it.
+    /// Removes an exchange, and then every auto-delete exchange that loses its last binding as a
+    /// result.
     pub(super) fn take_exchange(
         &mut self,
         vhost: &VhostName,
@@ -224,7 +226,8 @@ impl Metadata {
         }
     }
 
-    /// Reports bindings that went, and deletes auto-delete exchanges that lost their last one.
+    /// Emits the events for removed bindings, and deletes the auto-delete exchanges that lost their
+    /// last binding.
     pub(super) fn after_unbinding(
         &mut self,
         vhost: &VhostName,
@@ -243,7 +246,8 @@ impl Metadata {
     }
 }
 
-/// Auto-delete exchanges that had one of these bindings and have none any more.
+/// Returns the auto-delete exchanges that were the source of one of these bindings and have no
+/// binding left.
 fn emptied_sources(vhost: &Vhost, gone: &[Arc<Binding>]) -> Vec<ExchangeName> {
     let mut emptied: Vec<ExchangeName> = Vec::new();
     for binding in gone {
@@ -264,8 +268,9 @@ fn note_unbound(vhost: &VhostName, gone: Vec<Arc<Binding>>, events: &mut Vec<Met
     }));
 }
 
-/// The record as the policies of its vhost want it. None applies to the default exchange.
-// rabbitmq: the default exchange is routed without alternate exchange
+/// Returns the record with the vhost's matching policy applied. No policy applies to the default
+/// exchange.
+// rabbitmq: the default exchange never uses an alternate exchange
 pub(super) fn with_policy(record: ExchangeRecord, vhost: &Vhost) -> ExchangeRecord {
     if record.name.as_str().is_empty() {
         return record;
@@ -286,7 +291,7 @@ pub(super) fn with_selected_policy(
         .and_then(Value::as_str);
     let by_policy = policy.and_then(|policy| policy.definition.get(ALTERNATE_EXCHANGE)?.as_text());
     let alternate = argument.or(by_policy);
-    // rabbitmq: the default exchange is nobody's alternate
+    // rabbitmq: the default exchange cannot be an alternate exchange
     let alternate = alternate.filter(|name| !name.is_empty());
     record.alternate = alternate.map(ExchangeName::new);
     record
@@ -299,7 +304,8 @@ pub(super) fn check_not_default(exchange: &ExchangeName) -> Result<()> {
     Ok(())
 }
 
-/// A word as RabbitMQ's texts show its names of types: one with a dash stands in quotes of its own.
+/// Formats a type name as an Erlang atom, as RabbitMQ's error texts do. A name with a dash, for
+/// example, gets its own single quotes.
 fn atom(word: &str) -> Cow<'_, str> {
     let is_plain = |octet: u8| octet.is_ascii_alphanumeric() || matches!(octet, b'_' | b'@');
     match word.starts_with(|first: char| first.is_ascii_lowercase()) && word.bytes().all(is_plain) {
@@ -308,7 +314,8 @@ fn atom(word: &str) -> Cow<'_, str> {
     }
 }
 
-/// Arguments other than the alternate exchange are not compared.
+/// Compares a redeclaration with the existing exchange. Of the arguments, only the alternate
+/// exchange is compared.
 // rabbitmq: rabbit_exchange, assert_equivalence
 fn check_equivalence(current: &ExchangeRecord, wanted: &Wanted<'_>) -> Result<()> {
     let resource = || Resource::exchange(&current.name, &current.vhost);

@@ -1,5 +1,8 @@
-//! One exchange with its bindings: what leads away from it, laid out for its type and findable by
-//! identity, and what leads to it. Which bindings are allowed is not known here.
+//! Stores one exchange with its bindings.
+//!
+//! Outgoing bindings have the exchange as their source. They are kept both in the routing table and
+//! in a map by identity. Incoming bindings have the exchange as their destination. Callers validate
+//! a binding before they add it.
 
 use std::sync::Arc;
 
@@ -20,12 +23,12 @@ pub struct Exchange {
     pub(super) incoming: Vec<Incoming>,
 }
 
-/// What makes two bindings from one exchange the same.
+/// The identity of a binding among those of one source exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct BindingIdentity {
     target: Target,
     key: Arc<str>,
-    /// Sorted by key and encoded.
+    /// The arguments, sorted by key and encoded.
     arguments: Box<[u8]>,
 }
 
@@ -35,7 +38,7 @@ struct Outgoing {
     sequence: u64,
 }
 
-/// A binding as its destination knows it.
+/// A binding as it is stored at its destination.
 #[derive(Clone, Debug)]
 pub(super) struct Incoming {
     pub(super) source: ExchangeSlot,
@@ -43,7 +46,7 @@ pub(super) struct Incoming {
 }
 
 impl Exchange {
-    /// An exchange without bindings.
+    /// Creates an exchange without bindings.
     pub(super) fn new(record: Arc<ExchangeRecord>) -> Self {
         let routing_kind = record.kind.routing_kind(&record.arguments);
         Self {
@@ -55,12 +58,12 @@ impl Exchange {
         }
     }
 
-    /// What is known of it.
+    /// Returns the exchange's record.
     pub fn record(&self) -> &Arc<ExchangeRecord> {
         &self.record
     }
 
-    /// How many bindings lead away from it.
+    /// Returns the number of bindings that have this exchange as their source.
     pub fn outgoing_count(&self) -> usize {
         self.outgoing.len()
     }
@@ -69,7 +72,8 @@ impl Exchange {
         &self.table
     }
 
-    /// The type that its messages are routed by.
+    /// Returns the type that routes its messages. It differs from the declared type only for a
+    /// delayed exchange.
     pub(crate) fn routing_kind(&self) -> ExchangeKind {
         self.routing_kind
     }
@@ -86,7 +90,7 @@ impl Exchange {
         self.routing_kind == ExchangeKind::RecentHistory
     }
 
-    /// The bindings that lead away, oldest first.
+    /// Returns the outgoing bindings, oldest first.
     pub(crate) fn bindings(&self) -> Vec<(Arc<Binding>, Target)> {
         let mut sorted: Vec<_> = self.outgoing.iter().collect();
         sorted.sort_unstable_by_key(|(_, outgoing)| outgoing.sequence);
@@ -96,7 +100,7 @@ impl Exchange {
             .collect()
     }
 
-    /// The bindings that lead away, each with its sequence, in no particular order.
+    /// Returns the outgoing bindings with their sequence numbers, in no particular order.
     pub(super) fn outgoing(&self) -> impl Iterator<Item = (u64, &Arc<Binding>)> {
         self.outgoing
             .values()
@@ -115,7 +119,7 @@ impl Exchange {
             .map(|outgoing| &outgoing.binding)
     }
 
-    /// Adds a binding that is not there.
+    /// Adds an outgoing binding, which must be new.
     pub(super) fn put(&mut self, target: Target, binding: Arc<Binding>, sequence: u64) {
         self.table.bind(bound(&binding, target, sequence));
         let identity = identity(target, binding.key.clone(), &binding.arguments);

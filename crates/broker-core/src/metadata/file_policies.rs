@@ -1,6 +1,7 @@
-//! Policies and vhost defaults that files hold: replaced whole, and what replacing them would do.
+//! Applies the policies and vhost defaults from policy files, and previews the effect of doing so.
 //!
-//! Knows no YAML: whoever reads the files brings forms. A file's word is changed by the file only.
+//! The caller parses the files and passes their whole content, which replaces everything that came
+//! from files before. A policy that came from a file can be changed only through the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,8 +68,8 @@ impl Metadata {
         defaults.iter().map(parse).collect()
     }
 
-    /// Policies that a file no longer holds go; one of the same name that came through another
-    /// door is taken over.
+    /// Deletes the file policies that are no longer listed and sets the listed ones. A file policy
+    /// replaces an API policy of the same name.
     pub(super) fn replace_file_policies(
         &mut self,
         policies: &[FilePolicy],
@@ -153,7 +154,7 @@ impl Metadata {
         }
     }
 
-    /// Whether these are the policies of files that are in force, and no others.
+    /// Returns whether exactly these file policies and defaults are in force.
     pub fn has_file_policies(&self, policies: &[FilePolicy], defaults: &[FileDefaults]) -> bool {
         let (Ok(wanted), Ok(mut defaults)) = (
             self.parse_file_policies(policies),
@@ -182,7 +183,7 @@ impl Metadata {
                 })
     }
 
-    /// What replacing the policies of files by these would do, without doing it.
+    /// Returns what replacing the file policies with these would change, without applying it.
     ///
     /// # Errors
     /// Those of [`MetadataChange::ReplaceFilePolicies`].
@@ -298,63 +299,64 @@ fn differing(before: Values, after: Values) -> Vec<ValuePlan> {
     plans.filter(|plan| plan.from != plan.to).collect()
 }
 
-/// What a change of policies would do.
+/// A preview of the effect of a policy change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PolicyPlan {
-    /// Policies that are created, changed or deleted.
+    /// The policies that would be created, changed or deleted.
     pub policies: Vec<PolicyDifference>,
-    /// Queues that go by another policy or by other values.
+    /// The queues whose policy or effective values would change.
     pub queues: Vec<ObjectPlan>,
-    /// Exchanges that go by another policy.
+    /// The exchanges whose policy would change.
     pub exchanges: Vec<ObjectPlan>,
 }
 
 impl PolicyPlan {
-    /// Whether nothing would change.
+    /// Returns whether nothing would change.
     pub fn is_empty(&self) -> bool {
         self.policies.is_empty() && self.queues.is_empty() && self.exchanges.is_empty()
     }
 }
 
-/// One policy, as it is and as it would be.
+/// One policy before and after a planned change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PolicyDifference {
-    /// Its vhost.
+    /// The vhost.
     pub vhost: VhostName,
-    /// Policy or operator policy.
+    /// Whether it is a policy or an operator policy.
     pub scope: PolicyScope,
-    /// Its name.
+    /// The policy name.
     pub name: Box<str>,
-    /// What it says; `None` if it does not exist.
+    /// The current policy, or `None` if it does not exist.
     pub from: Option<Term>,
-    /// What it would say; `None` if it would go.
+    /// The new policy, or `None` if it would be deleted.
     pub to: Option<Term>,
 }
 
-/// One queue or exchange that goes by something else, each time first what is, then what would be.
+/// A queue or exchange that a planned change affects. Each pair holds the current value, then the
+/// new one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ObjectPlan {
-    /// Its vhost.
+    /// The vhost.
     pub vhost: VhostName,
-    /// Its name.
+    /// The name of the queue or exchange.
     pub name: Box<str>,
-    /// The policies' names.
+    /// The name of its policy.
     pub policy: (Option<Box<str>>, Option<Box<str>>),
-    /// The operator policies' names.
+    /// The name of its operator policy.
     pub operator_policy: (Option<Box<str>>, Option<Box<str>>),
-    /// Effective values that differ.
+    /// The effective values that would change.
     pub values: Vec<ValuePlan>,
 }
 
-/// One effective value that differs.
+/// One effective value that would change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ValuePlan {
     /// The policy key.
     pub key: Box<str>,
-    /// As it is; `None` for the plain default.
+    /// The current value, or `None` for the built-in default.
     pub from: Option<Term>,
-    /// As it would be.
+    /// The new value, or `None` for the built-in default.
     pub to: Option<Term>,
-    /// Who would set it.
+    /// Where the new value would come from.
     pub origin: Option<Origin>,
 }

@@ -1,14 +1,15 @@
-//! What an empty broker begins with: a virtual host, and an administrator who may do everything in it.
+//! The initial metadata of an empty broker: one virtual host, and an administrator with full
+//! permissions in it.
 
 use super::change::MetadataChange;
 use super::record::VhostRecord;
 use crate::names::{UserName, VhostName};
 
-/// Matches every name.
+/// A permission pattern that matches every name.
 const EVERYTHING: &str = ".*";
 
-/// The changes, to be applied in this order: vhost, user, permission. A vhost that exists is not put again, since that
-/// would replace what is said of it.
+/// Returns the changes that create the vhost, the user and the permissions, to be applied in that
+/// order. Skip the first if the vhost exists, because it would replace the vhost's record.
 pub fn beginning(
     vhost: &VhostName,
     administrator: &UserName,

@@ -1,7 +1,7 @@
-//! Limits of vhosts and users: how they are set, and when one is reached.
+//! Sets and checks the limits of tenants. A tenant is a vhost or a user.
 //!
-//! A negative number is no limit, 0 allows nothing. Limits are looked at when something is made
-//! or opened; what exists stays.
+//! A negative value means unlimited, and 0 allows nothing. A limit is checked when something is
+//! created or opened, so lowering it does not affect what already exists.
 
 use std::ops::AddAssign;
 
@@ -23,7 +23,7 @@ const MAX_PUBLISH_RATE: &str = "max-publish-rate";
 const MAX_PUBLISH_BYTES_RATE: &str = "max-publish-bytes-rate";
 const MAX_MEMORY: &str = "max-memory";
 
-/// Those after the first two are this broker's own.
+/// The limits that a vhost can have. All but the first two are SluiceMQ extensions.
 const VHOST_LIMITS: [&str; 10] = [
     MAX_CONNECTIONS,
     MAX_QUEUES,
@@ -37,7 +37,7 @@ const VHOST_LIMITS: [&str; 10] = [
     MAX_MEMORY,
 ];
 
-/// Those after the first two are this broker's own.
+/// The limits that a user can have. All but the first two are SluiceMQ extensions.
 const USER_LIMITS: [&str; 9] = [
     MAX_CONNECTIONS,
     MAX_CHANNELS,
@@ -50,12 +50,12 @@ const USER_LIMITS: [&str; 9] = [
     MAX_PUBLISH_BYTES_RATE,
 ];
 
-/// How many of a thing there are already.
+/// The current number of connections, channels or consumers, for a check against limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TenantCounts {
-    /// In the vhost.
+    /// The number in the vhost.
     pub in_vhost: u64,
-    /// Of the user, in all vhosts.
+    /// The number that the user has, in all vhosts.
     pub by_user: u64,
 }
 
@@ -66,7 +66,7 @@ impl AddAssign for TenantCounts {
     }
 }
 
-/// The bound that a limit sets, if it sets one.
+/// Returns the value of a limit, or `None` if it is unset or negative.
 pub(super) fn bound(limits: &Limits, name: &str) -> Option<u64> {
     limits
         .get(name)
@@ -89,7 +89,7 @@ pub(super) fn parse_user_limit(name: &str, value: &Term) -> Result<i64> {
     parse_one(name, value, &USER_LIMITS)
 }
 
-/// A map of limits. Older definitions hold an empty list instead of an empty map.
+/// Parses a map of limits. Older definitions contain an empty list instead of an empty map.
 fn parse_all(limits: &Term, known: &[&str]) -> Result<Limits> {
     let entries: &[(Box<str>, Term)] = match limits {
         Term::Map(entries) => entries,
@@ -201,7 +201,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Whether a user may use a vhost at all.
+    /// Checks that a user has access to a vhost.
     ///
     /// # Errors
     /// `VhostAccessRefused`.
@@ -215,11 +215,12 @@ impl Metadata {
         }
     }
 
-    /// Whether a user may open one more connection to a vhost. The counts are of open ones.
+    /// Checks that a user may open another connection to a vhost. `open` counts the open
+    /// connections.
     ///
     /// # Errors
-    /// `VhostNotFound`, `VhostAccessRefused`, `VhostConnectionLimit`, `UserConnectionLimit`; in
-    /// this order.
+    /// `VhostNotFound`, `VhostAccessRefused`, `VhostConnectionLimit` or `UserConnectionLimit`,
+    /// checked in this order.
     // rabbitmq: connection.open
     pub fn check_connection(
         &self,
@@ -244,8 +245,8 @@ impl Metadata {
         }
     }
 
-    /// Whether a user may open one more channel in a vhost. The counts are of open ones on all
-    /// connections.
+    /// Checks that a user may open another channel in a vhost. `open` counts the open channels of
+    /// all connections.
     ///
     /// # Errors
     /// `UserChannelLimit`, `TenantLimit`.
@@ -271,7 +272,8 @@ impl Metadata {
         }
     }
 
-    /// Whether a user may start one more consumer in a vhost. The counts are of those that run.
+    /// Checks that a user may start another consumer in a vhost. `running` counts the existing
+    /// consumers.
     ///
     /// # Errors
     /// `TenantLimit`.
@@ -293,7 +295,7 @@ impl Metadata {
         )
     }
 
-    /// Users and vhosts with a limit of what is open at once: connections, channels, consumers.
+    /// Returns the users and vhosts that have a limit on connections, channels or consumers.
     pub fn counted_tenants(&self) -> Vec<Tenant> {
         let counted = |limits: &Limits| {
             let mut names = [MAX_CONNECTIONS, MAX_CHANNELS, MAX_CONSUMERS].into_iter();
@@ -306,18 +308,18 @@ impl Metadata {
         users.chain(vhosts).collect()
     }
 
-    /// Whether somebody limits the consumers of a user or of a vhost, so that they are worth
-    /// counting.
+    /// Returns whether the user or the vhost has a consumer limit. If not, their consumers need not
+    /// be counted.
     pub fn limits_consumers(&self, user: &UserName, vhost: &VhostName) -> bool {
         self.limits(MAX_CONSUMERS, user, vhost)
     }
 
-    /// The same for channels.
+    /// Returns whether the user or the vhost has a channel limit.
     pub fn limits_channels(&self, user: &UserName, vhost: &VhostName) -> bool {
         self.limits(MAX_CHANNELS, user, vhost)
     }
 
-    /// The same for connections.
+    /// Returns whether the user or the vhost has a connection limit.
     pub fn limits_connections(&self, user: &UserName, vhost: &VhostName) -> bool {
         self.limits(MAX_CONNECTIONS, user, vhost)
     }
@@ -326,7 +328,8 @@ impl Metadata {
         self.tenant_bounds(name, user, vhost).next().is_some()
     }
 
-    /// Deliveries that a user may have unsettled, and those in a vhost, each with whose limit it is.
+    /// Returns the user's and the vhost's limits on unacknowledged deliveries, each with its
+    /// tenant.
     pub fn unacked_limits(
         &self,
         user: &UserName,
@@ -335,7 +338,7 @@ impl Metadata {
         self.tenant_bounds(MAX_UNACKED, user, vhost)
     }
 
-    /// The same for one of them.
+    /// Returns one tenant's limit on unacknowledged deliveries.
     pub fn unacked_limit(&self, tenant: &Tenant) -> Option<u64> {
         match tenant {
             Tenant::User(user) => self.user_bound(user, MAX_UNACKED),
@@ -343,20 +346,21 @@ impl Metadata {
         }
     }
 
-    /// The largest message body that a user may publish into a vhost, in bytes, and whose limit
-    /// that is.
+    /// Returns the maximum body size in bytes that a user may publish to a vhost, and the tenant
+    /// that sets it.
     pub fn message_size_limit(&self, user: &UserName, vhost: &VhostName) -> Option<(Tenant, u64)> {
         self.tenant_bounds(MAX_MESSAGE_SIZE, user, vhost)
             .min_by_key(|(_, limit)| *limit)
     }
 
-    /// Bytes in memory of messages that wait in the vhost's queues, above which its publishers are
-    /// held.
+    /// Returns the vhost's memory limit: its publishers are blocked while the messages in its
+    /// queues use more bytes of memory than this.
     pub fn memory_limit(&self, vhost: &VhostName) -> Option<u64> {
         self.vhost_bound(vhost, MAX_MEMORY)
     }
 
-    /// Connections that a user may open into a vhost in a second, each with whose limit it is.
+    /// Returns the user's and the vhost's limits on new connections per second, each with its
+    /// tenant.
     pub fn connection_rates(
         &self,
         user: &UserName,
@@ -365,8 +369,9 @@ impl Metadata {
         self.tenant_bounds(MAX_CONNECTION_RATE, user, vhost)
     }
 
-    /// Messages, and bytes of bodies, that a user may publish into a vhost in a second, each with
-    /// whose limit it is. Who goes beyond is held; a limit of 0 refuses.
+    /// Returns the user's and the vhost's limits on published messages and body bytes per second,
+    /// each with its tenant. A publisher that exceeds a limit is throttled. A limit of 0 refuses
+    /// the publish.
     pub fn publish_rates(
         &self,
         user: &UserName,

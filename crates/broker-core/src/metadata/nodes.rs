@@ -1,8 +1,11 @@
-//! Which nodes make up the cluster beyond those that its configuration names: who joined, who was
-//! forgotten.
+//! Records cluster membership: the nodes that joined and the nodes that were forgotten.
 //!
-//! The configuration of a node says with whom it begins; what is decided later is kept here, so that all
-//! nodes agree on it. Knows nothing of links or replica groups.
+//! A node's configuration lists only the initial members. Later changes are stored in the metadata,
+//! so that all nodes agree on them. A forgotten node is one that was removed from the cluster. It
+//! can rejoin only at an operator's request.
+//!
+//! This module also records an operator's changes to replica groups, so that the broker's automatic
+//! membership changes do not undo them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,29 +15,31 @@ use super::event::MetadataEvent;
 use super::{Metadata, NodeId, QueueGone, QueueId};
 use crate::refusal::{Refusal, Result};
 
-/// What was decided about nodes since the beginning.
+/// The membership changes made since the cluster was formed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Roster {
-    /// Address of each node that joined (`host:port`).
+    /// The address (`host:port`) of each node that joined.
     joined: BTreeMap<NodeId, Box<str>>,
     forgotten: BTreeSet<NodeId>,
-    /// Replica groups, and nodes that an operator took out of them.
+    /// Pairs of a replica group and a node that an operator removed from it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     unwanted: BTreeSet<(u32, NodeId)>,
-    /// Groups that lost a member so since a node joined or was forgotten.
+    /// The groups from which an operator removed a member since a node last joined or was
+    /// forgotten.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     shrunk: BTreeSet<u32>,
-    /// Groups that an operator has put a node in.
+    /// The groups to which an operator added a member.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     grown: BTreeSet<u32>,
-    /// The id that the nodes agreed on first.
+    /// The first cluster id that the nodes agreed on.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<Box<str>>,
 }
 
 impl Roster {
-    /// The nodes of the cluster with their addresses, given those that the configuration names.
+    /// Returns the current nodes and their addresses: the configured and the joined nodes, without
+    /// the forgotten ones.
     pub fn nodes<'a>(
         &'a self,
         configured: impl Iterator<Item = (NodeId, &'a str)>,
@@ -45,12 +50,13 @@ impl Roster {
         nodes
     }
 
-    /// Whether a replica group with too few members may take this node in unasked.
+    /// Returns whether this node may be added automatically to a replica group with too few
+    /// members.
     pub fn may_take_in(&self, group: u32, node: NodeId) -> bool {
         !self.shrunk.contains(&group) && !self.unwanted.contains(&(group, node))
     }
 
-    /// Whether a replica group with too many members may let some go unasked.
+    /// Returns whether members may be removed automatically from a replica group with too many.
     pub fn may_let_go(&self, group: u32) -> bool {
         !self.grown.contains(&group) && !self.shrunk.contains(&group)
     }
@@ -65,29 +71,29 @@ impl Roster {
         }
     }
 
-    /// Returns the id that the nodes agreed on, if they have.
+    /// Returns the cluster id, if one has been assigned.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
     }
 
-    /// Whether no node has joined or been forgotten yet.
+    /// Returns whether no node has joined or been forgotten yet.
     pub fn is_empty(&self) -> bool {
         self.joined.is_empty() && self.forgotten.is_empty()
     }
 
-    /// Whether the node's address is written down.
+    /// Returns whether the node's address is recorded.
     pub fn has_joined(&self, node: NodeId) -> bool {
         self.joined.contains_key(&node)
     }
 
-    /// Whether the node was one of the cluster and is none any more.
+    /// Returns whether the node was removed from the cluster.
     pub fn has_forgotten(&self, node: NodeId) -> bool {
         self.forgotten.contains(&node)
     }
 }
 
 impl Metadata {
-    /// What was decided about the nodes of the cluster.
+    /// Returns the recorded cluster membership.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
@@ -106,7 +112,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// A node takes part from now on, or has moved to another address.
+    /// Adds a node to the cluster, or updates its address.
     pub(super) fn join_node(
         &mut self,
         node: NodeId,
@@ -127,7 +133,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// A node takes part no more. What lived on it alone is gone.
+    /// Removes a node from the cluster, and deletes the queues that existed only on that node.
     pub(super) fn forget_node(&mut self, node: NodeId, events: &mut Vec<MetadataEvent>) {
         self.roster.joined.remove(&node);
         if !self.roster.forgotten.insert(node) {

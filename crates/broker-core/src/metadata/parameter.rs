@@ -1,5 +1,4 @@
-//! Runtime parameters: values that components keep here. They are stored and handed out; what they
-//! mean is theirs.
+//! Stores runtime parameters and global parameters. Their values are not interpreted here.
 
 use super::event::MetadataEvent;
 use super::record::Parameter;
@@ -9,18 +8,18 @@ use crate::names::VhostName;
 use crate::refusal::{Refusal, Result};
 use crate::term::Term;
 
-/// Components that may keep parameters. Policies, operator policies and limits have changes of
-/// their own.
+/// The components that may have parameters. Policies, operator policies and limits have their own
+/// changes.
 const COMPONENTS: [&str; 3] = ["federation-upstream", "federation-upstream-set", "shovel"];
 
 impl Metadata {
-    /// A runtime parameter.
+    /// Returns a runtime parameter.
     pub fn parameter(&self, component: &str, vhost: &VhostName, name: &str) -> Option<&Parameter> {
         let parameters = &self.vhosts.get(vhost)?.parameters;
         parameters.get(&(Box::from(component), Box::from(name)))
     }
 
-    /// The parameters of the whole cluster, by name.
+    /// Returns the cluster-wide parameters, ordered by name.
     pub fn global_parameters(&self) -> impl Iterator<Item = (&str, &Term)> {
         self.global_parameters
             .iter()

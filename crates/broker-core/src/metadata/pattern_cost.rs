@@ -12,8 +12,9 @@ use crate::policy::{ApplyTo, PolicyForm, PolicyScope};
 use crate::refusal::{PolicyFault, Refusal, Result};
 use crate::term::Term;
 
-/// The most existing names on which a new policy pattern may exceed [`SLOW_MATCH_STEPS`]. Applying
-/// a policy matches all names of its vhost, and other changes wait meanwhile.
+/// The maximum number of existing names on which a new policy pattern may exceed
+/// [`SLOW_MATCH_STEPS`]. Applying a policy matches it against all names in its vhost, and other
+/// changes wait meanwhile.
 pub const SLOW_NAMES_MAX: usize = 50;
 
 /// The backtracking patterns that a change adds, with the names to try them on. It borrows
@@ -125,7 +126,8 @@ impl NewPatterns {
         }
     }
 
-    /// An unknown vhost or a malformed policy is refused when the change is applied.
+    /// Ignores an unknown vhost or a malformed policy, which are refused when the change is
+    /// applied.
     fn add_policy(
         &mut self,
         metadata: &Metadata,
@@ -186,7 +188,8 @@ impl VhostPatterns {
     }
 }
 
-/// Compilation alone bounds a pattern that does not backtrack.
+/// Returns whether the pattern is new and backtracks. The limits of compilation are enough for a
+/// pattern that does not backtrack.
 fn needs_check(text: &str, stored: Option<&Pattern>) -> bool {
     stored.map(Pattern::as_str) != Some(text) && backtracks(text)
 }

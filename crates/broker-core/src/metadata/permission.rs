@@ -1,4 +1,5 @@
-//! Permission records are set and taken away. What they allow is `permission`'s knowledge.
+//! Sets and removes permissions and topic permissions. The crate's `permission` module evaluates
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +10,12 @@ use crate::names::{ExchangeName, UserName, VhostName};
 use crate::pattern::Pattern;
 use crate::refusal::{Refusal, Result};
 
-/// The variables of topic patterns.
+/// The variables that topic permission patterns may contain.
 const USERNAME_VARIABLE: &str = "{username}";
 const VHOST_VARIABLE: &str = "{vhost}";
 
 impl Metadata {
-    /// The permissions of all users, by user, then vhost.
+    /// Returns the permissions of all users, ordered by user, then vhost.
     pub fn permissions(&self) -> impl Iterator<Item = (&UserName, &VhostName, &PermissionRecord)> {
         self.permissions.iter().flat_map(|(user, vhosts)| {
             vhosts
@@ -23,7 +24,7 @@ impl Metadata {
         })
     }
 
-    /// The topic permissions of all users, by user, then vhost, then exchange.
+    /// Returns the topic permissions of all users, ordered by user, then vhost, then exchange.
     pub fn topic_permissions(
         &self,
     ) -> impl Iterator<Item = (&UserName, &VhostName, &ExchangeName, &TopicPermissionRecord)> {
@@ -36,12 +37,12 @@ impl Metadata {
         })
     }
 
-    /// What a user may do in a vhost.
+    /// Returns a user's permissions in a vhost.
     pub fn permission(&self, user: &UserName, vhost: &VhostName) -> Option<&PermissionRecord> {
         self.permissions.get(user)?.get(vhost)?.record.as_ref()
     }
 
-    /// What a user may do with the keys of an exchange.
+    /// Returns a user's topic permissions for an exchange.
     pub fn topic_permission(
         &self,
         user: &UserName,
@@ -149,8 +150,8 @@ impl Metadata {
         });
     }
 
-    /// The exchange is gone, and what users may do with its topics.
-    // rabbitmq: an exchange that is made anew under the name begins without them
+    /// Removes all users' topic permissions for a deleted exchange.
+    // rabbitmq: a new exchange with the same name starts without them
     pub(super) fn clear_topic_permissions_for(
         &mut self,
         vhost: &VhostName,
@@ -164,7 +165,7 @@ impl Metadata {
         let users = self.permissions.iter().filter(has_one);
         let users: Vec<UserName> = users.map(|(user, _)| user.clone()).collect();
         for user in users {
-            // Both are there.
+            // This cannot fail, because both the user and the vhost exist.
             let _ = self.clear_topic_permission(&user, vhost, Some(exchange), events);
         }
     }
@@ -226,8 +227,8 @@ fn compile(text: &str) -> Result<Pattern> {
     })
 }
 
-/// The variables stand for the text of the record's own user and vhost, never for an expression
-/// that hides in a name.
+/// Compiles a topic permission pattern, with the variables replaced by the names of the user and
+/// the vhost. The names are escaped, so they cannot inject a regular expression.
 // rabbitmq docs: access control, topic authorisation variables
 fn compile_topic(text: &str, user: &UserName, vhost: &VhostName) -> Result<Pattern> {
     let pattern = compile(text)?;
@@ -246,6 +247,6 @@ fn compile_topic(text: &str, user: &UserName, vhost: &VhostName) -> Result<Patte
 }
 
 fn escaped(text: &str) -> String {
-    // Braces of a name must not become a variable of the next replacement.
+    // This also escapes braces, so a name cannot form a variable for the next replacement.
     fancy_regex::escape(text).into_owned()
 }

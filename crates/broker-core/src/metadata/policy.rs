@@ -1,4 +1,4 @@
-//! Policies are set and deleted, and everything that they touch goes by its new settings.
+//! Sets and deletes policies and vhost defaults, and computes the resulting settings of a queue.
 
 use std::sync::Arc;
 
@@ -18,13 +18,13 @@ use crate::settings::{QueueKind, QueueSettings};
 use crate::term::Term;
 
 impl Metadata {
-    /// A queue's settings with the origin of each value.
+    /// Returns a queue's settings with the origin of each value.
     pub fn explain_settings(&self, record: &QueueRecord) -> Option<EffectiveSettings> {
         let vhost = self.vhosts.get(&record.vhost)?;
         Some(effective_settings(self.say(vhost, record)))
     }
 
-    /// Policy and operator policy of a queue in one, as the HTTP API shows them.
+    /// Returns the merged policy and operator policy of a queue, as the HTTP API shows them.
     pub fn queue_policy_definition(&self, record: &QueueRecord) -> EffectiveDefinition {
         let Some(vhost) = self.vhosts.get(&record.vhost) else {
             return Default::default();
@@ -39,7 +39,7 @@ impl Metadata {
         )
     }
 
-    /// The record as policies, arguments and defaults want it.
+    /// Returns the record with its policies selected and its settings computed.
     pub(super) fn configured(&self, mut record: QueueRecord) -> QueueRecord {
         let Some(vhost) = self.vhosts.get(&record.vhost) else {
             return record;
@@ -57,7 +57,8 @@ impl Metadata {
         record
     }
 
-    /// Most queues have nothing but their type: they share one value.
+    /// Computes a queue's settings. Most queues have no argument but their type, and share one
+    /// allocation.
     pub(super) fn settings_of(&self, vhost: &Vhost, record: &QueueRecord) -> Arc<QueueSettings> {
         let is_plain = record.policy.is_none()
             && record.operator_policy.is_none()
@@ -190,7 +191,7 @@ impl Metadata {
     }
 }
 
-/// What a file holds is changed by the file only.
+/// Refuses to change a policy that came from a policy file.
 fn check_writable(policy: &Policy, vhost: &VhostName) -> Result<()> {
     match policy.origin {
         PolicyOrigin::Api => Ok(()),

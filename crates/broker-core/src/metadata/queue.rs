@@ -1,4 +1,4 @@
-//! Queues are declared, redeclared and deleted, by clients and by themselves.
+//! Declares and deletes queues, on behalf of clients and of the broker.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use crate::names::{UserName, VhostName};
 use crate::refusal::{Refusal, ResourceKind, Result};
 use crate::settings::QueueKind;
 
-/// Names of the reserved prefix are made by the broker only; even their owner may not declare
-/// them, only ask for them.
+/// Refuses a client-chosen name with the reserved prefix. Even the owner of such a queue may
+/// declare it only passively.
 // rabbitmq: queue.declare
 fn check_reserved(wanted: &QueueDeclaration) -> Result<()> {
     let name = wanted.queue.as_str();
@@ -32,19 +32,20 @@ fn check_reserved(wanted: &QueueDeclaration) -> Result<()> {
     })
 }
 
-/// What a declaration that may be carried out will do.
+/// What a valid declaration will do.
 pub(super) enum Verdict {
     Create(QueueKind),
     Exists(Arc<QueueRecord>),
 }
 
 impl Metadata {
-    /// The number that the next queue will have: queues with lower ones were declared once.
+    /// Returns the id that the next queue will get. All lower ids have been used.
     pub fn next_queue(&self) -> QueueId {
         QueueId(self.next_queue)
     }
 
-    /// The checks in RabbitMQ's order. Permissions come before, at the channel.
+    /// Validates a declaration in RabbitMQ's order. The channel has already checked the
+    /// permissions.
     // rabbitmq: queue.declare
     pub(super) fn check_declare_queue(&self, wanted: &QueueDeclaration) -> Result<Verdict> {
         let vhost = self.vhost(&wanted.vhost)?;
@@ -112,8 +113,8 @@ impl Metadata {
         }
     }
 
-    /// The type of queues that do not name one: a default of quorum is passed over for queues that
-    /// cannot be that.
+    /// Returns the type for a queue that is declared without one. A default of quorum does not
+    /// apply to transient, exclusive or auto-delete queues.
     // rabbitmq docs: vhosts, default queue type
     fn default_kind(&self, vhost: &Vhost, wanted: &QueueDeclaration) -> QueueKind {
         let default = vhost
@@ -172,7 +173,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// Puts a queue into every index.
+    /// Adds a queue to every index.
     pub(super) fn put_queue(&mut self, record: Arc<QueueRecord>) {
         if let Some(owner) = record.exclusive_owner {
             self.owned.entry(owner).or_default().insert(record.id);
@@ -186,7 +187,7 @@ impl Metadata {
         }
     }
 
-    /// Takes a queue out of the indexes that are not its vhost's.
+    /// Removes a queue from every index except those of its vhost.
     pub(super) fn forget_queue(&mut self, record: &QueueRecord) {
         if self.queues.remove(&record.id).is_some()
             && let Some(user) = &record.declared_by
@@ -214,12 +215,12 @@ impl Metadata {
         }
     }
 
-    /// Queues that a user has declared and that are still there, in all vhosts.
+    /// Returns the number of existing queues that a user has declared, in all vhosts.
     pub fn queues_declared_by(&self, user: &UserName) -> u64 {
         self.declared.get(user).copied().unwrap_or_default()
     }
 
-    /// Whether a queue may be deleted, and the queue, if it exists.
+    /// Validates a deletion. Returns the queue if it exists.
     pub(super) fn check_delete_queue(
         &self,
         wanted: &QueueDeletion,
@@ -309,7 +310,7 @@ impl Metadata {
         });
     }
 
-    /// Makes a node the home of all queues.
+    /// Makes a node the home node of all queues.
     pub(super) fn assign_home(&mut self, home: NodeId, events: &mut Vec<MetadataEvent>) {
         let mut ids: Vec<QueueId> = self.queues.keys().copied().collect();
         ids.sort_unstable();
@@ -326,8 +327,9 @@ impl Metadata {
         }
     }
 
-    /// Deletes what does not outlive a restart, of one node or of all: its transient and exclusive queues.
-    // rabbitmq: exchanges that are not durable stay, with their bindings to what stays
+    /// Deletes the transient and exclusive queues of one node, or of all nodes. They do not survive
+    /// a restart.
+    // rabbitmq: non-durable exchanges survive, as do their bindings to surviving destinations
     pub(super) fn drop_transient(&mut self, node: Option<NodeId>, events: &mut Vec<MetadataEvent>) {
         let mut queues: Vec<QueueId> = self
             .queues
@@ -342,12 +344,12 @@ impl Metadata {
     }
 }
 
-/// What `queue.declare` passive, and every other use of an existing queue, checks.
+/// The checks for a passive `queue.declare` and for every other use of an existing queue.
 impl Metadata {
-    /// A queue that a client may use.
+    /// Returns a queue if it exists and the connection may use it.
     ///
     /// # Errors
-    /// `QueueNotFound`; `ResourceLocked` when it is another connection's.
+    /// `QueueNotFound`, or `ResourceLocked` if the queue is exclusive to another connection.
     pub fn usable_queue(
         &self,
         vhost: &VhostName,

@@ -1,5 +1,5 @@
-//! What a declaration of a queue is compared with, and what its type allows. Pure checks of one
-//! queue; tables and limits are not known here.
+//! Checks of a single queue declaration: its equivalence with the existing queue, and the
+//! properties that its type allows. Limits are checked in `queue`.
 
 use amqp::{Table, Value};
 
@@ -13,7 +13,8 @@ use crate::ids::QueueId;
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
 
-/// All that is compared when a quorum queue may be redeclared as a classic one.
+/// The only arguments that are compared when relaxed redeclaration lets a quorum queue be
+/// redeclared as a classic one.
 // rabbitmq: rabbit_amqqueue, perform_limited_equivalence_checks_on_qq_redeclaration
 const COMPARED_WHEN_RELAXED: [&str; 7] = [
     "x-dead-letter-exchange",
@@ -25,7 +26,7 @@ const COMPARED_WHEN_RELAXED: [&str; 7] = [
     "x-message-ttl",
 ];
 
-/// The chosen type is part of the stored arguments.
+/// Returns the arguments with `x-queue-type` set to `kind`, which is how they are stored.
 // rabbitmq: x-queue-type is injected
 pub(super) fn with_type(arguments: &Table, kind: QueueKind) -> Table {
     let mut arguments = arguments.clone();
@@ -45,7 +46,8 @@ pub(super) fn group_of(id: QueueId, kind: QueueKind, groups: u32) -> u32 {
     }
 }
 
-/// An exclusive queue is its connection's, and the flag of a redeclaration must agree.
+/// Refuses a redeclaration if the queue is exclusive to another connection, or if the exclusive
+/// flag differs.
 pub(super) fn check_lock(current: &QueueRecord, wanted: &QueueDeclaration) -> Result<()> {
     let flag_agrees = current.exclusive_owner.is_some() == wanted.exclusive;
     if current.is_open_to(wanted.connection) && flag_agrees {
@@ -57,7 +59,8 @@ pub(super) fn check_lock(current: &QueueRecord, wanted: &QueueDeclaration) -> Re
     })
 }
 
-/// Durability and auto-delete first, then the arguments that the existing queue's type has.
+/// Compares a redeclaration with the existing queue: first `durable` and `auto_delete`, then the
+/// arguments that the existing queue's type supports.
 // rabbitmq: rabbit_amqqueue, assert_equivalence
 pub(super) fn check_equivalence(
     current: &QueueRecord,
@@ -102,7 +105,7 @@ fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
     matches!((one, other), (Some(one), Some(other)) if is_same_argument(one, other))
 }
 
-/// A request that leaves the type open asks for the default one.
+/// Returns the arguments with the default queue type filled in, if they name no type.
 fn with_default_type(arguments: &Table, default: QueueKind) -> Table {
     match arguments.get(QUEUE_TYPE) {
         None => with_type(arguments, default),
@@ -113,7 +116,7 @@ fn with_default_type(arguments: &Table, default: QueueKind) -> Table {
     }
 }
 
-/// Quorum queues are durable and everybody's.
+/// Refuses a quorum queue that is auto-delete, exclusive or not durable.
 pub(super) fn check_properties(kind: QueueKind, wanted: &QueueDeclaration) -> Result<()> {
     if kind == QueueKind::Classic {
         return Ok(());

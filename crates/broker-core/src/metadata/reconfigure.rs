@@ -11,7 +11,7 @@ use super::vhost::Vhost;
 use crate::names::VhostName;
 use crate::policy::{Policy, PolicyNames, PolicyScope, Reselection};
 
-/// What changed in one vhost.
+/// The policies and defaults that changed in one vhost.
 #[derive(Default)]
 pub(super) struct Changed {
     policies: PolicyNames,
@@ -44,7 +44,7 @@ impl Changed {
         changed
     }
 
-    /// Collects what the events of a change of policies and vhost defaults report.
+    /// Collects, per vhost, the changes of policies and vhost defaults that these events report.
     pub(super) fn by_vhost(events: &[MetadataEvent]) -> BTreeMap<VhostName, Self> {
         let mut changed: BTreeMap<VhostName, Self> = BTreeMap::new();
         for event in events {
@@ -99,8 +99,8 @@ impl Metadata {
         }
     }
 
-    /// Gives the queues and exchanges of a vhost their current settings, and reports those that
-    /// change: queues by id, then exchanges by name.
+    /// Recomputes the settings of a vhost's affected queues and exchanges. Emits an event for each
+    /// one that changes: queues ordered by id, then exchanges ordered by name.
     pub(super) fn reconfigure(
         &mut self,
         vhost: &VhostName,

@@ -1,5 +1,5 @@
-//! What is known of each thing of the topology. Values only: who may change them is `Metadata`'s
-//! knowledge, how messages are routed over them the exchange's.
+//! The records that describe each object in the metadata. They are plain values: `Metadata`
+//! validates changes to them, and the `exchange` module implements routing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,47 +19,47 @@ use crate::term::Term;
 /// A declared queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct QueueRecord {
-    /// Unique for ever.
+    /// The queue's id, which is never reused.
     pub id: QueueId,
-    /// Its vhost.
+    /// The vhost.
     pub vhost: VhostName,
-    /// Its name.
+    /// The queue name.
     pub name: QueueName,
-    /// Its type.
+    /// The queue type.
     pub kind: QueueKind,
-    /// Whether it outlives a restart. Exclusive queues never do.
+    /// Whether the queue survives a restart. Always false for an exclusive queue.
     pub durable: bool,
-    /// The one connection that may use it.
+    /// The connection that owns the queue, if it is exclusive.
     #[serde(default)]
     pub exclusive_owner: Option<ConnectionId>,
-    /// The user who declared it, if not an operator.
+    /// The user who declared the queue, or `None` for an operator.
     #[serde(default)]
     pub declared_by: Option<UserName>,
-    /// Deleted when its last consumer goes.
+    /// Whether the queue is deleted when its last consumer is gone.
     pub auto_delete: bool,
-    /// As declared, with the type that was chosen.
+    /// The declared arguments, with `x-queue-type` set to the actual type.
     pub arguments: Table,
-    /// The replica group of a quorum queue; 0 for others.
+    /// The replica group of a quorum queue, or 0 for other queues.
     #[serde(default)]
     pub group: u32,
-    /// The node that a classic queue lives on.
+    /// The home node, which hosts the queue if it is a classic queue.
     #[serde(default)]
     pub home: NodeId,
-    /// The policy that applies.
+    /// The name of the policy that applies.
     #[serde(default)]
     pub policy: Option<Arc<str>>,
-    /// The operator policy that applies.
+    /// The name of the operator policy that applies.
     #[serde(default)]
     pub operator_policy: Option<Arc<str>>,
-    /// What it goes by: arguments, policies and defaults in one. Not stored: it is computed again
-    /// when a snapshot is restored.
+    /// The effective settings, merged from arguments, policies and defaults. They are not stored,
+    /// but recomputed when a snapshot is restored.
     #[serde(skip)]
     pub settings: Arc<QueueSettings>,
 }
 
 impl QueueRecord {
-    /// The key that replaces those of its dead letters: the argument, which is any bytes, or else
-    /// the policy's.
+    /// Returns the routing key for the queue's dead letters, if one is set: the argument, which may
+    /// be any bytes, or else the policy's value.
     pub fn dead_letter_routing_key(&self) -> Option<&[u8]> {
         let setting = self.settings.dead_letter_routing_key.as_deref()?;
         let argument = self.arguments.get(DEAD_LETTER_ROUTING_KEY);
@@ -68,12 +68,13 @@ impl QueueRecord {
             .or(Some(setting.as_bytes()))
     }
 
-    /// Whether the queue may be used from this connection. `None` is an operator's door.
+    /// Returns whether this connection may use the queue. `None` stands for an operator.
     pub fn is_open_to(&self, connection: Option<ConnectionId>) -> bool {
         self.exclusive_owner.is_none() || self.exclusive_owner == connection
     }
 
-    /// Whether the queue is on this node only. Quorum queues are wherever their replica group is.
+    /// Returns whether the queue exists only on this node. That is never true of a quorum queue,
+    /// which exists on all members of its replica group.
     pub fn lives_on(&self, node: NodeId) -> bool {
         self.kind != QueueKind::Quorum && self.home == node
     }
@@ -82,36 +83,37 @@ impl QueueRecord {
 /// A declared exchange.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ExchangeRecord {
-    /// Its vhost.
+    /// The vhost.
     pub vhost: VhostName,
-    /// Its name; empty for the default exchange.
+    /// The exchange name, which is empty for the default exchange.
     pub name: ExchangeName,
-    /// Its type.
+    /// The exchange type.
     pub kind: ExchangeKind,
-    /// Whether it outlives a restart.
+    /// The durable flag of the declaration. An exchange survives a restart even without it.
     pub durable: bool,
-    /// Deleted when its last binding as a source goes.
+    /// Whether the exchange is deleted when its last outgoing binding is removed.
     pub auto_delete: bool,
-    /// Takes messages from other exchanges only.
+    /// Whether the exchange accepts messages only from other exchanges.
     pub internal: bool,
-    /// As declared.
+    /// The declared arguments.
     pub arguments: Table,
-    /// The policy that applies.
+    /// The name of the policy that applies.
     #[serde(default)]
     pub policy: Option<Arc<str>>,
-    /// What the messages of a delayed exchange wait in; a number of its own among the queues'.
+    /// The id of the store in which the messages of a delayed exchange wait. It is allocated from
+    /// the same sequence as queue ids.
     #[serde(default)]
     pub delay_store: Option<QueueId>,
     /// The user who declared it; `None` if the broker did, or if that was not recorded. For display
     /// only: nodes of release 0.1.0 drop it, so no rule may depend on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared_by: Option<UserName>,
-    /// Where unrouted messages go: the argument, else the policy.
+    /// The alternate exchange for unroutable messages, from the argument or else the policy.
     #[serde(skip)]
     pub alternate: Option<ExchangeName>,
 }
 
-/// Where a binding leads.
+/// The destination of a binding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(
     tag = "destination_type",
@@ -119,14 +121,14 @@ pub struct ExchangeRecord {
     rename_all = "lowercase"
 )]
 pub enum Destination {
-    /// To a queue.
+    /// A queue.
     Queue(QueueName),
-    /// To another exchange.
+    /// An exchange.
     Exchange(ExchangeName),
 }
 
 impl Destination {
-    /// Exchange or queue.
+    /// Returns whether the destination is an exchange or a queue.
     pub fn kind(&self) -> ResourceKind {
         match self {
             Destination::Queue(_) => ResourceKind::Queue,
@@ -134,7 +136,7 @@ impl Destination {
         }
     }
 
-    /// The name.
+    /// Returns the name of the queue or exchange.
     pub fn name(&self) -> &str {
         match self {
             Destination::Queue(queue) => queue.as_str(),
@@ -146,30 +148,30 @@ impl Destination {
 /// A binding. The four fields together are its identity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Binding {
-    /// The exchange that messages come from.
+    /// The source exchange.
     pub source: ExchangeName,
-    /// Where they go.
+    /// The destination queue or exchange.
     #[serde(flatten)]
     pub destination: Destination,
     /// The binding key.
     pub key: Arc<str>,
-    /// Sorted by key, as identity wants it.
+    /// The arguments, sorted by key so that their order does not affect the identity.
     pub arguments: Table,
 }
 
-/// What an operator says of a vhost.
+/// The properties of a vhost that an operator sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VhostRecord {
-    /// For people.
+    /// A free-form description.
     pub description: Box<str>,
-    /// For people.
+    /// Free-form tags.
     pub tags: Vec<Box<str>>,
-    /// The type of queues that do not name one; `None` is the node's.
+    /// The type of queues that are declared without one. `None` uses the broker's default.
     pub default_queue_type: Option<QueueKind>,
-    /// Not deleted while this is set.
+    /// Whether deleting the vhost is refused.
     pub protected_from_deletion: bool,
-    /// Whether the firehose runs.
+    /// Whether the firehose tracer is enabled.
     pub tracing: bool,
 }
 
@@ -177,45 +179,45 @@ pub struct VhostRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UserRecord {
-    /// As the authentication backend wrote it; empty for nobody's password.
+    /// The hash that the authentication backend produced, or empty if the user has no password.
     pub password_hash: Box<str>,
-    /// RabbitMQ's name of the hash: `rabbit_password_hashing_sha256` and its kin.
+    /// RabbitMQ's name for the hashing algorithm, such as `rabbit_password_hashing_sha256`.
     pub hashing_algorithm: Box<str>,
-    /// What the user may do over HTTP.
+    /// The tags, which determine the user's access to the HTTP API.
     pub tags: Vec<Box<str>>,
 }
 
-/// What a user may do in a vhost: one pattern for each permission.
+/// The permissions of a user in a vhost, each as a pattern of names.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PermissionRecord {
-    /// Names that may be declared and deleted.
+    /// The names that the user may declare and delete.
     pub configure: Pattern,
-    /// Names that may be written to.
+    /// The names that the user may write to.
     pub write: Pattern,
-    /// Names that may be read from.
+    /// The names that the user may read from.
     pub read: Pattern,
 }
 
-/// What a user may do with the keys of a topic exchange.
+/// The permissions of a user for the routing keys of a topic exchange.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicPermissionRecord {
-    /// Keys that may be published.
+    /// The keys that the user may publish with.
     pub write: Pattern,
-    /// Keys that may be bound.
+    /// The keys that the user may bind with.
     pub read: Pattern,
 }
 
-/// Named numbers, sorted by name; a negative number is unlimited.
+/// The limits of a vhost or a user, by name. A negative value means unlimited.
 pub type Limits = BTreeMap<Box<str>, i64>;
 
-/// A value that some component keeps.
+/// A runtime parameter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Parameter {
-    /// Whose it is: `federation-upstream`, `shovel`, …
+    /// The component that the parameter belongs to, such as `federation-upstream` or `shovel`.
     pub component: Box<str>,
-    /// Its vhost.
+    /// The vhost.
     pub vhost: VhostName,
-    /// Its name.
+    /// The parameter name.
     pub name: Box<str>,
     /// The value.
     pub value: Term,

@@ -1,22 +1,23 @@
-//! How much the topology may hold. Each bound is far beyond what one cluster is used for and keeps
-//! a client, or a script, from filling the memory.
+//! Hard limits on the size of the metadata. Each is far above what a cluster needs, and keeps a
+//! client or a script from exhausting memory.
 //!
-//! Sum at all bounds, at about 400 B a queue, 500 B an exchange and 300 B a binding: 1.7 GB.
+//! At about 400 B per queue, 500 B per exchange and 300 B per binding, the metadata takes 1.7 GB
+//! when all limits are reached.
 
-/// Most vhosts, whatever the operator's own limit is.
+/// The maximum number of vhosts, regardless of the configured limit.
 pub const VHOSTS_MAX: usize = 100_000;
 
-/// Most users.
+/// The maximum number of users.
 pub const USERS_MAX: usize = 100_000;
 
-/// Most queues.
+/// The maximum number of queues.
 pub const QUEUES_MAX: usize = 1_000_000;
 
-/// Most exchanges, the standard ones of each vhost included.
+/// The maximum number of exchanges, including the standard ones of each vhost.
 pub const EXCHANGES_MAX: usize = 1_000_000;
 
-/// Most bindings.
+/// The maximum number of bindings.
 pub const BINDINGS_MAX: usize = 3_000_000;
 
-/// Most runtime parameters of a vhost, and most global ones.
+/// The maximum number of runtime parameters per vhost, and of global parameters.
 pub const PARAMETERS_MAX: usize = 10_000;

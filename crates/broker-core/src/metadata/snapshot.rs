@@ -1,6 +1,7 @@
-//! The whole topology as plain lists, for storage. What can be computed again is left out.
+//! The stored form of the metadata: plain lists, without anything that can be recomputed.
 //!
-//! Stored for ever: fields are added with defaults, never renamed.
+//! Snapshots must stay readable by all later releases, so add fields with defaults and never rename
+//! one.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::policy::{Definition, Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use crate::refusal::{Refusal, Result};
 use crate::term::Term;
 
-/// Everything that `Metadata` must remember.
+/// A serializable copy of the persistent state of `Metadata`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MetadataSnapshot {
@@ -56,9 +57,9 @@ struct StoredVhost {
     #[serde(default)]
     parameters: Vec<Parameter>,
     exchanges: Vec<Arc<ExchangeRecord>>,
-    /// In the order of their ids.
+    /// Ordered by id.
     queues: Vec<Arc<QueueRecord>>,
-    /// In the order in which they were made, with their sequence.
+    /// In creation order, each with its sequence number.
     bindings: Vec<(u64, Arc<Binding>)>,
 }
 
@@ -89,7 +90,7 @@ struct StoredTopicPermission {
 }
 
 impl Metadata {
-    /// The whole value as plain lists.
+    /// Returns a snapshot of the metadata.
     pub fn snapshot(&self) -> MetadataSnapshot {
         MetadataSnapshot {
             defaults: self.defaults,
@@ -135,10 +136,10 @@ impl Metadata {
         }
     }
 
-    /// The value that a snapshot was taken of.
+    /// Rebuilds the metadata from a snapshot.
     ///
     /// # Errors
-    /// A refusal of the first thing that the rules do not understand.
+    /// The refusal for the first stored object that is invalid.
     pub fn restore(snapshot: MetadataSnapshot) -> Result<Self> {
         let mut restored = Self {
             defaults: snapshot.defaults,
@@ -183,12 +184,12 @@ impl Metadata {
             let record = restored.parse_topic_permission(user, vhost, write, read)?;
             restored.set_topic_permission(user, vhost, exchange, record, &mut Vec::new());
         }
-        // Whoever kept verdicts of the value before this one must drop them.
+        // Invalidates the permission checks that were cached for the metadata which this replaces.
         restored.permission_version += restored.version;
         Ok(restored)
     }
 
-    /// Computes every setting again, from arguments, policies and defaults. Restoring has done so.
+    /// Recomputes all settings from arguments, policies and defaults. `restore` already does this.
     pub fn recompute(&mut self) {
         self.plain_settings = PlainSettings::of(&self.defaults);
         self.reconfigure_all(Changed::everything, &mut Vec::new());

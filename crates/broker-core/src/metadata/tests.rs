@@ -1,5 +1,4 @@
-//! Tests of the metadata alone. Those that also route messages are in the `tests` module of the
-//! crate.
+//! Tests of the metadata alone. Tests that also route messages are in the crate's `tests` module.
 
 mod policy_cost;
 mod serialization;

@@ -1,4 +1,4 @@
-//! Users come and go; passwords are known as hashes only.
+//! Creates, updates and deletes users. Passwords are stored only as hashes.
 
 use super::event::MetadataEvent;
 use super::record::{Limits, UserRecord};
@@ -8,17 +8,17 @@ use crate::names::UserName;
 use crate::refusal::{Refusal, Result};
 
 impl Metadata {
-    /// The users, by name.
+    /// Returns the users, ordered by name.
     pub fn users(&self) -> impl Iterator<Item = (&UserName, &UserRecord)> {
         self.users.iter().map(|(name, user)| (name, &user.record))
     }
 
-    /// A user.
+    /// Returns the user with this name.
     pub fn user(&self, user: &UserName) -> Option<&UserRecord> {
         self.users.get(user).map(|user| &user.record)
     }
 
-    /// The limits of a user.
+    /// Returns the limits of a user.
     pub fn user_limits(&self, user: &UserName) -> Option<&Limits> {
         self.users.get(user).map(|user| &user.limits)
     }

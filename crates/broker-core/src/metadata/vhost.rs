@@ -1,7 +1,7 @@
-//! One vhost: its exchanges with their bindings, its queues by name, its policies.
+//! Stores one vhost: its exchanges and their bindings, its queues by name, and its policies.
 //!
-//! Knows how bindings are kept from both ends so that each can be found and removed without
-//! looking at the others. Which changes are allowed is not known here.
+//! Each binding is recorded at both its source and its destination, so it can be found and removed
+//! from either end without scanning the whole vhost. Callers validate a change before they make it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,15 +27,15 @@ pub struct Vhost {
     pub(super) policies: PolicyList,
     pub(super) operator_policies: PolicyList,
     pub(super) defaults: Definition,
-    /// Which door the defaults came through.
+    /// Whether the defaults came from the API or from a policy file.
     pub(super) defaults_origin: PolicyOrigin,
-    /// By component and name.
+    /// Indexed by component and name.
     pub(super) parameters: BTreeMap<(Box<str>, Box<str>), Parameter>,
     exchanges: Vec<Option<Exchange>>,
     free_slots: Vec<ExchangeSlot>,
     slots: FxHashMap<ExchangeName, ExchangeSlot>,
     queues: FxHashMap<QueueName, Arc<QueueRecord>>,
-    /// Bindings that lead to each queue.
+    /// The incoming bindings of each queue.
     queue_bindings: FxHashMap<QueueId, Vec<Incoming>>,
     routing_version: u64,
 }
@@ -60,32 +60,33 @@ impl Vhost {
         }
     }
 
-    /// Its name.
+    /// Returns the vhost's name.
     pub fn name(&self) -> &VhostName {
         &self.name
     }
 
-    /// What an operator says of it.
+    /// Returns the vhost's description, tags and other properties.
     pub fn record(&self) -> &VhostRecord {
         &self.record
     }
 
-    /// Its limits.
+    /// Returns the vhost's limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// What its queues go by when no policy and no argument says more.
+    /// Returns the vhost defaults: the queue settings that apply unless a policy or an argument
+    /// overrides them.
     pub fn defaults(&self) -> &Definition {
         &self.defaults
     }
 
-    /// Which door the defaults came through.
+    /// Returns whether the defaults came from the API or from a policy file.
     pub fn defaults_origin(&self) -> PolicyOrigin {
         self.defaults_origin
     }
 
-    /// Its policies of one scope.
+    /// Returns the policies or the operator policies.
     pub fn policies(&self, scope: PolicyScope) -> &PolicyList {
         match scope {
             PolicyScope::User => &self.policies,
@@ -100,47 +101,49 @@ impl Vhost {
         }
     }
 
-    /// Its runtime parameters, by component and name.
+    /// Returns the runtime parameters, ordered by component and name.
     pub fn parameters(&self) -> impl Iterator<Item = &Parameter> {
         self.parameters.values()
     }
 
-    /// Grows when the way of any message may have changed: cached routes are good until then.
+    /// Returns a counter that increases whenever the route of any message may have changed. Cached
+    /// routes are valid until then.
     pub fn routing_version(&self) -> u64 {
         self.routing_version
     }
 
-    /// An exchange; `""` is the default one.
+    /// Returns the exchange with this name. `""` is the default exchange.
     pub fn exchange(&self, name: &str) -> Option<&Exchange> {
         self.exchange_slot(name).map(|slot| self.exchange_at(slot))
     }
 
-    /// Its exchanges, in no particular order.
+    /// Returns the exchanges, in no particular order.
     pub fn exchanges(&self) -> impl Iterator<Item = &Exchange> {
         self.exchanges.iter().flatten()
     }
 
-    /// How many exchanges it has.
+    /// Returns the number of exchanges.
     pub fn exchange_count(&self) -> usize {
         self.slots.len()
     }
 
-    /// A queue by name.
+    /// Returns the queue with this name.
     pub fn queue(&self, name: &str) -> Option<&Arc<QueueRecord>> {
         self.queues.get(name)
     }
 
-    /// Its queues, in no particular order.
+    /// Returns the queues, in no particular order.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<QueueRecord>> {
         self.queues.values()
     }
 
-    /// How many queues it has.
+    /// Returns the number of queues.
     pub fn queue_count(&self) -> usize {
         self.queues.len()
     }
 
-    /// The bindings from an exchange, oldest first; those of the default exchange are implicit.
+    /// Returns the bindings from an exchange, oldest first. Those of the default exchange are
+    /// implicit and not listed.
     pub fn bindings_from(&self, exchange: &str) -> Vec<Arc<Binding>> {
         let Some(exchange) = self.exchange(exchange) else {
             return Vec::new();
@@ -152,7 +155,7 @@ impl Vhost {
             .collect()
     }
 
-    /// The bindings to a queue or an exchange, oldest first, without the implicit one.
+    /// Returns the bindings to a queue or an exchange, oldest first, without the implicit one.
     pub fn bindings_to(&self, destination: &Destination) -> Vec<Arc<Binding>> {
         let Some(target) = self.target(destination) else {
             return Vec::new();
@@ -163,7 +166,7 @@ impl Vhost {
             .collect()
     }
 
-    /// All bindings, oldest first in each exchange, without the implicit ones.
+    /// Returns all bindings except the implicit ones, oldest first within each exchange.
     pub fn bindings(&self) -> impl Iterator<Item = Arc<Binding>> {
         self.exchanges()
             .flat_map(|exchange| exchange.bindings().into_iter().map(|(b, _)| b))
@@ -212,7 +215,7 @@ impl Vhost {
         self.slots.insert(name, slot);
     }
 
-    /// Replaces what is known of an exchange; its type stays.
+    /// Replaces the record of an exchange. Its type must not change.
     pub(super) fn update_exchange(&mut self, record: Arc<ExchangeRecord>) {
         if let Some(slot) = self.exchange_slot(record.name.as_str()) {
             self.routing_version += 1;
@@ -220,7 +223,7 @@ impl Vhost {
         }
     }
 
-    /// Removes an exchange and all its bindings; answers with them, those that lead away first.
+    /// Removes an exchange and all its bindings. Returns both, with the outgoing bindings first.
     pub(super) fn take_exchange(&mut self, name: &str) -> Option<(Exchange, Vec<Arc<Binding>>)> {
         let slot = self.exchange_slot(name)?;
         self.routing_version += 1;
@@ -228,7 +231,7 @@ impl Vhost {
         let incoming = std::mem::take(&mut self.exchange_at_mut(slot).incoming);
         let mut gone = Vec::with_capacity(outgoing.len() + incoming.len());
         for (binding, target) in outgoing {
-            // A binding to itself is among the incoming ones as well.
+            // A binding of the exchange to itself is also in `incoming`, which was taken above.
             if target != Target::Exchange(slot) {
                 self.forget_incoming(target, &binding);
             }
@@ -252,12 +255,12 @@ impl Vhost {
         self.queues.insert(record.name.clone(), record);
     }
 
-    /// Replaces what is known of a queue; its way stays.
+    /// Replaces the record of a queue. Routing is not affected.
     pub(super) fn update_queue(&mut self, record: Arc<QueueRecord>) {
         self.queues.insert(record.name.clone(), record);
     }
 
-    /// Removes a queue and its bindings; answers with them, oldest first.
+    /// Removes a queue and its bindings. Returns the bindings, oldest first.
     pub(super) fn take_queue(&mut self, name: &str) -> Vec<Arc<Binding>> {
         let Some(record) = self.queues.remove(name) else {
             return Vec::new();
@@ -283,7 +286,7 @@ impl Vhost {
         self.exchange_at(source).find(target, key, arguments)
     }
 
-    /// Adds a binding that is not there.
+    /// Adds a binding, which must be new.
     pub(super) fn put_binding(
         &mut self,
         source: ExchangeSlot,
@@ -301,7 +304,7 @@ impl Vhost {
         }
     }
 
-    /// Removes a binding that is there.
+    /// Removes an existing binding.
     pub(super) fn take_binding(
         &mut self,
         source: ExchangeSlot,

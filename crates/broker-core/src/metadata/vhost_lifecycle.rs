@@ -1,4 +1,4 @@
-//! Vhosts come and go: with their standard exchanges, and with everything in them.
+//! Creates a vhost with its standard exchanges, updates it, and deletes it with everything in it.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::exchange::ExchangeKind;
 use crate::names::{ExchangeName, VhostName};
 use crate::refusal::{Refusal, Result};
 
-/// The exchanges that every vhost has; the second field is the internal flag.
+/// The exchanges that every vhost has: name, type and whether the exchange is internal.
 // amqp 3.1.3; rabbitmq: amq.rabbitmq.trace
 const STANDARD_EXCHANGES: [(&str, ExchangeKind, bool); 7] = [
     ("", ExchangeKind::Direct, false),
@@ -25,7 +25,7 @@ const STANDARD_EXCHANGES: [(&str, ExchangeKind, bool); 7] = [
     ("amq.topic", ExchangeKind::Topic, false),
 ];
 
-/// Whether every vhost has an exchange of this name.
+/// Returns whether every vhost has an exchange with this name.
 pub(crate) fn is_standard_exchange(name: &str) -> bool {
     STANDARD_EXCHANGES.iter().any(|(own, ..)| *own == name)
 }
@@ -152,7 +152,7 @@ impl Metadata {
         for exchange in exchanges {
             self.exchange_count -= 1;
             self.binding_count -= exchange.outgoing_count();
-            // The standard ones are part of the vhost, and were not reported when they came either.
+            // Standard exchanges are part of the vhost. Their creation emitted no event either.
             if !is_standard_exchange(exchange.record().name.as_str()) {
                 events.push(MetadataEvent::ExchangeDeleted {
                     record: exchange.record().clone(),

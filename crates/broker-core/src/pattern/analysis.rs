@@ -5,7 +5,7 @@ use regex_automata::meta;
 
 use super::program::PART_BYTES_MAX;
 
-/// Bytes of a compiled prefilter. A pattern that needs a larger one runs without it.
+/// The maximum size of a compiled prefilter. A pattern that needs a larger one runs without it.
 const PREFILTER_BYTES_MAX: usize = 256 * 1024;
 
 /// Returns whether the expression runs in linear time, without the backtracking engine.
@@ -37,8 +37,8 @@ pub(super) fn prefilter(expr: &Expr) -> Option<meta::Regex> {
         .ok()
 }
 
-/// Writes the expression without the conditions that need backtracking. Returns `None` if it has a
-/// construct for which that is not known to be safe.
+/// Returns the source of the expression without the conditions that need backtracking, or `None` if
+/// it has a construct for which that is not known to be safe.
 fn relaxed(expr: &Expr) -> Option<String> {
     let children = || {
         expr.children_iter()
@@ -95,7 +95,7 @@ fn compiled_bytes(regular: &Expr) -> usize {
     }
 }
 
-/// Writes an expression for which [`is_regular`] holds; `to_str` panics on others.
+/// Returns the source of an expression for which [`is_regular`] holds. `to_str` panics on others.
 fn written(regular: &Expr) -> String {
     let mut text = String::new();
     regular.to_str(&mut text, 0);

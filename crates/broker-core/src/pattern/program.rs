@@ -11,7 +11,8 @@ use regex_automata::meta;
 
 use super::{PATTERN_BYTES_MAX, PatternFault, analysis, translated};
 
-/// Steps that a backtracking pattern may take on one name. Beyond them it does not match.
+/// The maximum number of steps that a backtracking pattern may take on one name. A search that
+/// needs more does not match.
 ///
 /// Logged changes are replayed with this value, so changing it could change their results.
 pub const BACKTRACK_STEPS_MAX: usize = 100_000;
@@ -19,13 +20,14 @@ pub const BACKTRACK_STEPS_MAX: usize = 100_000;
 /// A search that takes more backtracking steps than this counts as slow.
 pub const SLOW_MATCH_STEPS: usize = 5_000;
 
-/// Bytes that all compiled parts of a new backtracking pattern may have together.
+/// The maximum total size of the compiled parts of a new backtracking pattern.
 pub const WHOLE_PATTERN_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Bytes of one compiled part. A pattern that does not backtrack has only one part.
+/// The maximum size of one compiled part. A pattern that does not backtrack has only one part.
 pub(super) const PART_BYTES_MAX: usize = 1024 * 1024;
 
-/// Instructions of a new backtracking pattern. Subroutine calls are inlined, which multiplies them.
+/// The maximum number of instructions of a new backtracking pattern. Subroutine calls are inlined,
+/// which multiplies the instructions.
 const INSTRUCTIONS_MAX: usize = 20_000;
 
 static STEP_LIMIT_OBSERVER: OnceLock<fn(&str, &str)> = OnceLock::new();
@@ -162,7 +164,8 @@ fn fault_of(error: Error) -> PatternFault {
     }
 }
 
-/// The engine's errors quote the expression first and name the problem on the last line.
+/// Returns the last line of an engine error, which names the problem. The lines before it quote the
+/// expression.
 fn last_line(text: &str) -> Box<str> {
     text.lines().last().unwrap_or_default().trim().into()
 }

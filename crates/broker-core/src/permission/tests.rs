@@ -1,4 +1,4 @@
-//! Which operation asks for which permission.
+//! Tests of the permissions that each operation requires.
 
 use amqp::Table;
 
@@ -13,7 +13,7 @@ struct Stage {
 }
 
 impl Stage {
-    /// A user with these three patterns.
+    /// Creates metadata with one user who has these three permission patterns.
     fn with(configure: &str, write: &str, read: &str) -> Self {
         let mut stage = Self {
             metadata: Metadata::new(Defaults::default()),
@@ -84,7 +84,7 @@ fn table(key: &str, value: &str) -> Table {
     [(key, value)].into_iter().collect()
 }
 
-/// Which of `configure`, `write`, `read` are needed, and no other.
+/// Asserts that the operation requires exactly the permissions whose initials are in `needed`.
 fn check_needs(operation: Operation<'_>, needed: &str) {
     for held in ["", "c", "w", "r", "cw", "cr", "wr", "cwr"] {
         let pattern = |letter| if held.contains(letter) { ".*" } else { "^$" };
@@ -120,7 +120,7 @@ fn each_operation_asks_for_its_permissions_and_no_other() {
         },
         "cwr",
     );
-    // It exists: where unrouted messages go is settled.
+    // The exchange exists, so the permissions for its alternate exchange are not checked again.
     check_needs(
         Operation::ExchangeDeclare {
             exchange: "x",

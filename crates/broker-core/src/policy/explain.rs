@@ -1,17 +1,18 @@
-//! Every setting of a queue with its origin, defaults included: the answer to "why does this
-//! queue have that limit".
+//! Lists every setting of a queue with its origin, including the defaults, so that an operator can
+//! see why a queue has a given limit.
 
 use super::merge::{EffectiveSettings, SettingSource};
 use crate::settings::{DelayedRetry, Origin, QueueSettings};
 use crate::term::Term;
 
 impl EffectiveSettings {
-    /// One for each setting that a queue can have, in a fixed order, keyed by policy key; what
-    /// nobody set is the default, and `Term::Null` is "no limit".
+    /// Returns one entry for each setting that a queue can have, in a fixed order and under its
+    /// policy key. Settings that nothing sets have their default, and `PolicyValue::Null` means no
+    /// limit.
     pub fn every_setting(&self) -> Vec<SettingSource> {
         let values = values(&self.settings);
         let every = values.into_iter().map(|(key, value)| {
-            // The last word on a key is the one that counts.
+            // If a key has several sources, the last one is effective.
             let said = self.sources.iter().rev().find(|source| source.key == key);
             said.cloned().unwrap_or(SettingSource {
                 key,

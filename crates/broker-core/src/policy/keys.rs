@@ -1,6 +1,5 @@
-//! The keys of policies: who may set them, what values they take, which queue types know them.
-//!
-//! One table; everything that has to do with a key by name starts here.
+//! The table of policy keys. For each key it lists the valid values, whether operator policies may
+//! set it, and the queue types that do not support it.
 
 use super::merge::retry_multiplier;
 use super::{Definition, PolicyScope};
@@ -11,34 +10,34 @@ use crate::settings::{
 };
 use crate::term::Term;
 
-/// What values a key takes.
+/// The values that a key accepts.
 #[derive(Clone, Copy)]
 enum Values {
-    /// A whole number of at least this.
+    /// An integer of at least this value.
     AtLeast(i64),
-    /// Any whole number.
+    /// Any integer.
     Integer,
-    /// A whole number within these, both included.
+    /// An integer in this inclusive range.
     Between(i64, i64),
     /// A string.
     Text,
-    /// A string that this accepts.
+    /// A string that the function accepts.
     Word(fn(&str) -> bool),
-    /// A truth value.
+    /// A boolean.
     Truth,
     /// A number from 1 to `RETRY_MULTIPLIER_MAX`.
     Multiplier,
 }
 
-/// One row of the table.
+/// One row of `KEYS`.
 struct Key {
     name: &'static str,
-    /// RabbitMQ's words for the value, in error texts.
+    /// RabbitMQ's description of the value, for error texts.
     noun: &'static str,
     values: Values,
-    /// Whether operator policies may hold it.
+    /// Whether operator policies may set the key.
     operator: bool,
-    /// Queue types on which a policy with this key is skipped.
+    /// The queue types for which a policy with this key is skipped.
     unsupported: &'static [QueueKind],
 }
 
@@ -63,10 +62,10 @@ const fn key(
     }
 }
 
-/// Largest segment that a policy for streams may ask for, in bytes.
+/// The maximum segment size that a policy for streams may set, in bytes.
 const SEGMENT_BYTES_MAX: i64 = 3_000_000_000;
 
-/// A key of older releases, refused with a word of its own.
+/// A key of older RabbitMQ releases, which is refused with its own error text.
 const RETIRED: &str = "queue-master-locator";
 
 // rabbitmq docs: policies, parameters
@@ -249,7 +248,7 @@ const KEYS: &[Key] = &[
         false,
         NONE,
     ),
-    // Keys of this broker.
+    // SluiceMQ extensions.
     key(
         "delayed-retry-multiplier",
         "delayed retry multiplier",
@@ -343,7 +342,7 @@ const KEYS: &[Key] = &[
     ),
 ];
 
-/// What the numbers of a key count, so that people may write them with units.
+/// The unit of a key's numeric values. It lets operators write them with a unit suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PolicyKeyUnit {
     /// Bytes.
@@ -352,7 +351,7 @@ pub enum PolicyKeyUnit {
     Milliseconds,
 }
 
-/// The unit of a key's numbers; `None` for words, plain numbers and unknown keys.
+/// Returns the unit of a key's values, or `None` for strings, plain numbers and unknown keys.
 pub fn policy_key_unit(name: &str) -> Option<PolicyKeyUnit> {
     match name {
         "max-length-bytes"
@@ -372,7 +371,7 @@ pub fn policy_key_unit(name: &str) -> Option<PolicyKeyUnit> {
     }
 }
 
-/// The keys that policies of this scope may hold.
+/// Returns the keys that policies of this scope may set.
 pub fn policy_key_names(scope: PolicyScope) -> impl Iterator<Item = &'static str> {
     KEYS.iter()
         .map(|key| key.name)
@@ -383,12 +382,12 @@ fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
-/// Whether a policy with this key may apply to a queue of this type.
+/// Returns whether a policy with this key may apply to a queue of this type.
 pub(super) fn is_supported_by(name: &str, kind: QueueKind) -> bool {
     find(name).is_none_or(|key| !key.unsupported.contains(&kind))
 }
 
-/// Understands a definition: a map of known keys with values in range.
+/// Parses a definition, which must be a map of known keys with valid values.
 pub(super) fn parse_definition(
     definition: &Term,
     scope: PolicyScope,
@@ -448,7 +447,7 @@ fn accepts(values: Values, value: &Term) -> bool {
     }
 }
 
-/// `^[0-9]+[YMDhms]$`
+/// Returns whether the string matches `^[0-9]+[YMDhms]$`.
 pub(crate) fn is_max_age(word: &str) -> bool {
     let Some(digits) = word.strip_suffix(['Y', 'M', 'D', 'h', 'm', 's']) else {
         return false;
@@ -456,7 +455,8 @@ pub(crate) fn is_max_age(word: &str) -> bool {
     !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// A retry type other than `disabled` needs a delay, and the longest is not below the shortest.
+/// Checks that a retry type other than `disabled` has a minimum delay, and that the maximum delay
+/// is not below the minimum.
 fn check_retry(definition: &Definition) -> Result<(), PolicyFault> {
     let number = |key: &str| definition.get(key).and_then(Term::as_integer);
     let min = number("delayed-retry-min");

@@ -1,7 +1,10 @@
-//! How policy, operator policy, vhost defaults, arguments and the node's defaults become one.
+//! Merges a queue's policy, operator policy and arguments, the vhost defaults and the broker's
+//! defaults into its effective settings.
 //!
-//! First the definitions among each other, then with the queue's arguments. Each value keeps its
-//! origin, so that "why does this queue have that limit" has an answer.
+//! The definitions are merged first: the policy overrides the vhost defaults, and the operator
+//! policy limits the result. That is then merged with the queue's arguments, by a rule that depends
+//! on the key. Each value keeps its origin, so that an operator can see why a queue has a given
+//! limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,30 +20,30 @@ use crate::settings::{
 };
 use crate::term::Term;
 
-/// Policy and operator policy of an object in one, each value with its origin.
+/// The merged policy and operator policy of an object, with the origin of each value.
 pub type EffectiveDefinition = BTreeMap<Box<str>, (Term, Origin)>;
 
-/// A queue's settings, and where each that is not a plain default comes from.
+/// A queue's settings, with the origin of each value that is not a built-in default.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EffectiveSettings {
-    /// What the queue goes by.
+    /// The effective settings.
     pub settings: QueueSettings,
-    /// One for each key that somebody set, in the order of the policy keys.
+    /// One entry for each key that is set, in a fixed order.
     pub sources: Vec<SettingSource>,
 }
 
-/// Where one value comes from.
+/// One effective value and its origin.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SettingSource {
     /// The policy key (without `x-`).
     pub key: &'static str,
     /// The effective value.
     pub value: Term,
-    /// Who set it.
+    /// Where the value comes from.
     pub origin: Origin,
 }
 
-/// Merges what a policy and an operator policy say.
+/// Merges the definitions of a policy and an operator policy.
 // rabbitmq docs: policies, operator policy conflict resolution
 pub(crate) fn merge_definitions(
     policy: Option<&Policy>,
@@ -64,7 +67,7 @@ fn overlay(merged: &mut EffectiveDefinition, definition: &Definition, origin: &O
     }
 }
 
-/// Applies an operator policy on top of what others say.
+/// Applies an operator policy on top of the merged definitions.
 fn bound(merged: &mut EffectiveDefinition, operator: Option<&Policy>) {
     let Some(operator) = operator else { return };
     let origin = Origin::OperatorPolicy(operator.name.clone());
@@ -80,14 +83,14 @@ fn bound(merged: &mut EffectiveDefinition, operator: Option<&Policy>) {
 
 fn operator_wins(key: &str, user: &Term, operator: &Term) -> bool {
     let (Some(user), Some(operator)) = (user.as_integer(), operator.as_integer()) else {
-        // Words: the operator's.
+        // For values that are not integers, the operator policy wins.
         return true;
     };
     match key {
         "queue-version" => true,
         "delivery-limit" => stricter_delivery_limit(user, operator) != user,
         "target-group-size" | "delayed-retry-min" => operator > user,
-        // No limit yields to any limit.
+        // 0 means unlimited, so any other value wins over it.
         "capacity" | "capacity-messages" | "memory-limit" => {
             user == 0 || (operator != 0 && operator < user)
         }
@@ -95,7 +98,7 @@ fn operator_wins(key: &str, user: &Term, operator: &Term) -> bool {
     }
 }
 
-/// The smaller limit; but a negative one, which is no limit, makes the larger win.
+/// Returns the smaller limit. If one is negative, which means unlimited, returns the larger.
 // rabbitmq: quorum delivery limit, resolution of argument and policy
 fn stricter_delivery_limit(one: i64, other: i64) -> i64 {
     if one < 0 || other < 0 {
@@ -105,7 +108,7 @@ fn stricter_delivery_limit(one: i64, other: i64) -> i64 {
     }
 }
 
-/// Everything that has a say in a queue's settings.
+/// All inputs that determine a queue's settings.
 #[derive(Clone, Copy)]
 pub(crate) struct Say<'a> {
     pub(crate) kind: QueueKind,
@@ -116,7 +119,7 @@ pub(crate) struct Say<'a> {
     pub(crate) defaults: &'a QuorumDefaults,
 }
 
-/// The settings of a queue.
+/// Computes the settings of a queue.
 pub(crate) fn effective_settings(say: Say<'_>) -> EffectiveSettings {
     let mut definition = EffectiveDefinition::new();
     overlay(&mut definition, say.vhost_defaults, &Origin::VhostDefault);
@@ -221,12 +224,12 @@ impl Merge<'_> {
         self.sources.push(SettingSource { key, value, origin });
     }
 
-    /// The smaller of argument and policy.
+    /// Returns the smaller of the argument and the policy value.
     fn smaller(&mut self, key: &'static str) -> Option<u64> {
         self.smaller_of(key, "", |_| true)
     }
 
-    /// The smaller of two limits of which 0 is none.
+    /// Like `smaller`, for limits where 0 means unlimited. `alias` is another name of the argument.
     fn smaller_limit(&mut self, key: &'static str, alias: &str) -> Option<u64> {
         self.smaller_of(key, alias, |number| number > 0)
     }
@@ -260,7 +263,7 @@ impl Merge<'_> {
         Some(number)
     }
 
-    /// The argument, else the policy.
+    /// Returns the string argument, or else the policy value.
     fn text(&mut self, key: &'static str) -> Option<Arc<str>> {
         let argument = self
             .argument(key)
@@ -276,12 +279,12 @@ impl Merge<'_> {
         Some((Arc::from(term.as_text()?), origin))
     }
 
-    /// A word that is understood: the argument's, else the policy's.
+    /// Parses the argument, or else the policy value, as a keyword.
     fn word<T>(&mut self, key: &'static str, parse: fn(&str) -> Option<T>) -> Option<T> {
         parse(&self.text(key)?)
     }
 
-    /// A word that is understood: the policy's, else the argument's.
+    /// Parses the policy value, or else the argument, as a keyword.
     fn policy_word<T>(&mut self, key: &'static str, parse: fn(&str) -> Option<T>) -> Option<T> {
         let Some((word, origin)) = self.policy_text(key) else {
             return self.word(key, parse);
@@ -290,8 +293,8 @@ impl Merge<'_> {
         parse(&word)
     }
 
-    /// Classic queues prefer their argument, quorum queues their policy, and cannot reject with
-    /// dead-lettering.
+    /// Returns the overflow behaviour. Classic queues prefer the argument. Quorum queues prefer the
+    /// policy, and use `drop-head` in place of `reject-publish-dlx`.
     // rabbitmq: quorum queues, overflow
     fn overflow(&mut self) -> Overflow {
         match self.kind {
@@ -303,7 +306,7 @@ impl Merge<'_> {
         }
     }
 
-    /// The argument's truth, else the policy's.
+    /// Returns the boolean argument, or else the policy value.
     fn truth(&mut self, key: &'static str) -> Option<bool> {
         let argument = self
             .argument(key)
@@ -318,7 +321,7 @@ impl Merge<'_> {
         Some(truth)
     }
 
-    /// The argument's number, else the policy's, in thousandths.
+    /// Returns the multiplier from the argument, or else from the policy, in thousandths.
     fn permille(&mut self, key: &'static str) -> Option<u32> {
         let argument = self
             .argument(key)
@@ -347,14 +350,15 @@ impl Merge<'_> {
         wanted.unwrap_or_default()
     }
 
-    /// What the node says, when nobody says more.
+    /// Records the broker's default as the source of a key, and returns it.
     fn default<T: Copy + Into<u64>>(&mut self, key: &'static str, value: Option<T>) -> Option<T> {
         let number = i64::try_from(value?.into()).unwrap_or(i64::MAX);
         self.note(key, Term::Integer(number), Origin::Default);
         value
     }
 
-    /// Negative is unlimited; an argument that is no integer counts as none.
+    /// Returns the delivery limit. A negative value means unlimited, and an argument that is not an
+    /// integer is ignored.
     fn delivery_limit(&mut self, default: Option<u32>) -> Option<u32> {
         let argument = self.argument("delivery-limit").and_then(Value::as_i64);
         let policy = self
@@ -380,7 +384,7 @@ impl Merge<'_> {
         (limit >= 0).then(|| u32::try_from(limit).unwrap_or(u32::MAX))
     }
 
-    /// Wrong values of arguments mean that nothing waits.
+    /// Returns the delayed retry settings. Invalid argument values disable delayed retry.
     fn delayed_retry(&mut self, default: Option<DelayedRetry>) -> Option<DelayedRetry> {
         const TYPE: &str = "delayed-retry-type";
         let is_said = self.policy(TYPE).is_some() || self.argument(TYPE).is_some();
@@ -412,7 +416,7 @@ impl Merge<'_> {
         })
     }
 
-    /// The smaller number wins; 0 does not watch.
+    /// Returns the smaller of the argument and the policy value. 0 disables poison loop detection.
     fn poison_loop_returns(&mut self, default: Option<u32>) -> Option<u32> {
         match self.smaller("poison-loop-returns") {
             None => default,
@@ -421,7 +425,7 @@ impl Merge<'_> {
         }
     }
 
-    /// An argument that is not UTF-8 wins over the policy too, and is only approximated here.
+    /// An argument that is not UTF-8 also wins over the policy, and is converted lossily here.
     fn dead_letter_routing_key(&mut self) -> Option<Arc<str>> {
         const KEY: &str = "dead-letter-routing-key";
         let Some(bytes) = self.argument(KEY).and_then(Value::as_bytes) else {
@@ -445,7 +449,8 @@ impl Merge<'_> {
     }
 }
 
-/// A factor of at least 1, in thousandths; `None` for anything else.
+/// Converts a multiplier from 1 to `RETRY_MULTIPLIER_MAX` to thousandths. Returns `None` for any
+/// other value.
 pub(crate) fn retry_multiplier(term: &Term) -> Option<u32> {
     let number = match term {
         Term::Integer(number) => *number as f64,
@@ -460,7 +465,8 @@ fn to_u32(number: i64) -> Option<u32> {
     u32::try_from(number).ok()
 }
 
-/// Under flow control a length limit does not drop: it is the capacity.
+/// Turns the length limits into capacities. With `flow-control` overflow, a queue at its limit
+/// blocks publishers instead of dropping messages.
 fn lengths_as_capacity(settings: QueueSettings) -> QueueSettings {
     let smaller = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
     QueueSettings {

@@ -1,5 +1,6 @@
-//! Merging, against the table of the reference written down a second time and in another way:
-//! what each key's resolution is, applied to three words that may each be missing.
+//! Property tests of merging against an independent implementation of the documented rules. Each
+//! key's resolution rule is applied to an argument, a policy value and an operator policy value,
+//! any of which may be missing.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use super::*;
 use crate::names::VhostName;
 use crate::policy::{ApplyTo, PolicyForm, PolicyList, PolicyOrigin, PolicyScope};
 
-/// How the word of a policy meets that of an operator policy, or that of an argument.
+/// How a conflict between a policy and an operator policy, or an argument, is resolved.
 #[derive(Clone, Copy, Debug)]
 enum Meeting {
     Smaller,
@@ -45,7 +46,7 @@ const NUMBERS: [(&str, Meeting); 10] = [
     ("delayed-retry-max", Meeting::Smaller),
 ];
 
-// The same place.
+// From the same source.
 const CHOICES: [(&str, &[&str]); 3] = [
     (
         "overflow",
@@ -60,7 +61,7 @@ const CHOICES: [(&str, &[&str]); 3] = [
 
 const QUEUES: [&str; 4] = ["q1", "q2", "xq1", "y"];
 
-/// Patterns, and whom they match, found out in another way.
+/// An implementation of a pattern in `PATTERNS` that uses no regular expression.
 type Matches = fn(&str) -> bool;
 const PATTERNS: [(&str, Matches); 4] = [
     ("", |_| true),
@@ -69,7 +70,7 @@ const PATTERNS: [(&str, Matches); 4] = [
     ("[x-y]", |name| name.contains(['x', 'y'])),
 ];
 
-/// A policy before it is parsed.
+/// The generated fields of a policy.
 #[derive(Clone, Debug)]
 struct Written {
     name: &'static str,
@@ -145,7 +146,7 @@ fn policy(key: &str, value: Term, scope: PolicyScope) -> Policy {
         "",
         ApplyTo::All,
         0,
-        // A retry wants its shortest delay, too.
+        // A retry type requires a minimum delay.
         Term::Map(match key {
             "delayed-retry-type" => vec![
                 (key.into(), value),
@@ -244,7 +245,7 @@ proptest! {
             by(operator, PolicyScope::Operator).as_ref(),
         );
         let how = Meeting::DeliveryLimit;
-        // Nobody says anything: 20.
+        // The default is 20.
         let wanted = met(argument, met(user, operator, how), how).or(Some(20));
         let source = found.sources.iter().find(|source| source.key == key);
         prop_assert_eq!(source.and_then(|source| source.value.as_integer()), wanted);

@@ -20,7 +20,7 @@ pub(crate) struct Reselection<'a> {
 }
 
 impl<'a> Reselection<'a> {
-    /// `list` already holds the changes.
+    /// `list` must already contain the changes.
     pub(crate) fn new(list: &'a PolicyList, changed: &'a PolicyNames) -> Self {
         let positions = changed.iter().filter_map(|name| list.position(name));
         let mut candidates: Vec<usize> = positions.collect();

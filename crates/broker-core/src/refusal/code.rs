@@ -1,38 +1,38 @@
-//! What a refusal means on the wire and in the log: reply code, scope, fault. Each kind of refusal is
-//! named once for each; texts are not known here.
+//! Classifies each refusal: its AMQP reply code, whether it closes the channel or the connection,
+//! and who caused it.
 
 use super::{Refusal, TenantThing};
 
-/// The reply codes of AMQP that a refusal can carry.
+/// The AMQP reply codes that a refusal can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u16)]
 pub enum RefusalCode {
-    /// The connection is closed by the operator or the node.
+    /// An operator or the node closed the connection.
     ConnectionForced = 320,
-    /// The client may not.
+    /// The client is not permitted to do this.
     AccessRefused = 403,
     /// The object does not exist.
     NotFound = 404,
-    /// The object is locked by another.
+    /// Another connection or consumer has locked the object.
     ResourceLocked = 405,
-    /// The object is not in the state that the request wants.
+    /// A precondition of the request does not hold.
     PreconditionFailed = 406,
-    /// Not allowed for this connection.
+    /// The operation is not allowed on this connection.
     NotAllowed = 530,
-    /// The broker cannot do this.
+    /// The broker does not implement the operation.
     NotImplemented = 540,
-    /// The broker is broken.
+    /// The broker had an internal error.
     InternalError = 541,
 }
 
 impl RefusalCode {
-    /// The number on the wire.
+    /// Returns the numeric reply code.
     pub fn number(self) -> u16 {
         self as u16
     }
 }
 
-/// What is closed when a refusal meets a client of AMQP.
+/// What a refusal closes for an AMQP client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Scope {
     /// The channel.
@@ -41,23 +41,24 @@ pub enum Scope {
     Connection,
 }
 
-/// Who is to blame.
+/// The category of a refusal, by its cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// The client broke the protocol.
+    /// The client violated the protocol.
     Protocol,
-    /// The client asks for what it may not have.
+    /// The operation is forbidden to the client.
     Forbidden,
-    /// The client asks for what cannot be had.
+    /// The request cannot be fulfilled.
     Request,
     /// A limit is reached.
     Resource,
-    /// We are broken.
+    /// The broker had an internal error.
     Ours,
 }
 
 impl Refusal {
-    /// The reply code. Refusals that only the HTTP API can cause count as failed preconditions.
+    /// Returns the reply code. Refusals that only the HTTP API can cause count as failed
+    /// preconditions.
     // amqp 1.2: constants
     pub fn code(&self) -> RefusalCode {
         use Refusal as R;
@@ -117,8 +118,8 @@ impl Refusal {
         }
     }
 
-    /// What is closed: soft codes close the channel, hard ones the connection. A refused login has
-    /// no channel to close.
+    /// Returns what the refusal closes: the channel for a soft error code, the connection for a
+    /// hard one. A refused login closes the connection, because it has no channel yet.
     pub fn scope(&self) -> Scope {
         match (self, self.code()) {
             (Refusal::LoginRefused { .. }, _) => Scope::Connection,
@@ -133,7 +134,7 @@ impl Refusal {
         }
     }
 
-    /// Who is to blame; tells the level of the log line.
+    /// Returns the category of the refusal, by which a log level can be chosen.
     pub fn fault(&self) -> Fault {
         use Refusal as R;
         match self {

@@ -1,5 +1,5 @@
-//! The parts that refusals are made of: which resource, which permission, what is wrong with an
-//! argument, a binding, a policy. Values and their words; no rules.
+//! The detail types that refusals carry, with their texts: resources, permissions, tenants, and the
+//! errors in arguments, bindings, policies and limits.
 
 use std::fmt;
 
@@ -9,19 +9,19 @@ use crate::names::{UserName, VhostName};
 use crate::settings::QueueKind;
 use crate::term::{Binary, Term};
 
-/// Most `#` words in a topic binding key.
+/// The maximum number of `#` words in a topic binding key.
 // rabbitmq: 4.3.5, topic binding keys
 pub const TOPIC_HASHES_MAX: usize = 2;
 
-/// What may be done to a resource.
+/// A kind of access to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Permission {
-    /// Create, delete, alter.
+    /// Creating, deleting or altering the resource.
     Configure,
-    /// Put messages in.
+    /// Adding messages to the resource.
     Write,
-    /// Take messages out.
+    /// Taking messages from the resource.
     Read,
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for Permission {
     }
 }
 
-/// What carries permissions and has a name in a vhost.
+/// A kind of named object in a vhost that permissions apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ResourceKind {
@@ -54,19 +54,19 @@ impl fmt::Display for ResourceKind {
     }
 }
 
-/// An exchange or a queue by its full name.
+/// An exchange or a queue, identified by vhost and name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resource {
-    /// Exchange or queue.
+    /// Whether it is an exchange or a queue.
     pub kind: ResourceKind,
-    /// Its name; the default exchange is shown as `amq.default` by those who check permissions.
+    /// The name. Permission checks use `amq.default` for the default exchange.
     pub name: Box<str>,
-    /// Its vhost.
+    /// The vhost.
     pub vhost: VhostName,
 }
 
 impl Resource {
-    /// An exchange of a vhost.
+    /// Identifies an exchange.
     pub fn exchange(name: impl AsRef<str>, vhost: &VhostName) -> Self {
         Self {
             kind: ResourceKind::Exchange,
@@ -75,7 +75,7 @@ impl Resource {
         }
     }
 
-    /// A queue of a vhost.
+    /// Identifies a queue.
     pub fn queue(name: impl AsRef<str>, vhost: &VhostName) -> Self {
         Self {
             kind: ResourceKind::Queue,
@@ -91,57 +91,57 @@ impl fmt::Display for Resource {
     }
 }
 
-/// What is wrong with the value of a queue or consumer argument.
+/// Why the value of a queue or consumer argument is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ArgumentFault {
-    /// A strategy that is neither at-most-once nor at-least-once.
+    /// The strategy is neither `at-most-once` nor `at-least-once`.
     #[error("invalid_dlx_strategy")]
     DeadLetterStrategy,
-    /// A dead-letter routing key without a dead-letter exchange.
+    /// A dead-letter routing key is set without a dead-letter exchange.
     #[error("routing_key_but_no_dlx_defined")]
     DeadLetterKeyAlone,
-    /// A leader locator that is none.
+    /// The leader locator is unknown.
     #[error("invalid_queue_locator_arg")]
     LeaderLocator,
-    /// An age that is no number with a unit.
+    /// The maximum age is not a number followed by a unit.
     #[error("invalid_max_age")]
     MaxAge,
-    /// A number below zero.
+    /// The number is negative.
     #[error("{{value_negative,{0}}}")]
     Negative(i64),
-    /// Something else than an integer.
+    /// The value is not an integer.
     #[error("\"expected integer, got {0}\"")]
     NotInteger(Box<str>),
-    /// An overflow mode that is none.
+    /// The overflow behaviour is unknown.
     #[error("invalid_overflow")]
     Overflow,
-    /// More priorities than an octet can tell.
+    /// The maximum priority exceeds 255.
     #[error("{{max_value_exceeded,{0}}}")]
     PriorityTooHigh(i64),
-    /// A number above the bound of its kind.
+    /// The number exceeds the maximum for this argument.
     #[error("{{value_too_large,{0}}}")]
     TooLarge(i64),
-    /// A value of the wrong type.
+    /// The value has the wrong type.
     #[error("{{unacceptable_type,{0}}}")]
     UnacceptableType(Box<str>),
-    /// A word that is none of those that this argument takes.
+    /// The string is not one of this argument's keywords.
     #[error("\"unknown word '{0}'\"")]
     UnknownWord(Box<str>),
-    /// A multiplier that is no number, below one or too large.
+    /// The multiplier is not a number, is below 1, or is too large.
     #[error("\"expected a number from 1 to {0}\"")]
     Multiplier(u32),
-    /// A queue type that is none.
+    /// The queue type is unknown.
     #[error("\"unsupported queue type '{0}'\"")]
     UnsupportedQueueType(Box<str>),
-    /// A storage version other than 2.
+    /// The storage version is not 2.
     #[error("\"unsupported queue version '{0}'\"")]
     UnsupportedQueueVersion(i64),
-    /// Zero where at least one is wanted.
+    /// The number is 0, but must be at least 1.
     #[error("{{value_zero,0}}")]
     Zero,
 }
 
-/// How a redeclaration differs from what exists.
+/// How an argument or flag of a redeclaration differs from that of the existing object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum DeclareDifference {
@@ -151,10 +151,10 @@ pub enum DeclareDifference {
         received: Box<str>,
         current: Box<str>,
     },
-    /// The request has a void.
+    /// The request has a void value.
     #[error("received none but current is '{current}'")]
     VoidReceived { current: Box<str> },
-    /// The existing object has a void.
+    /// The existing object has a void value.
     #[error("received '{received}' but current is none")]
     VoidCurrent { received: Box<str> },
     /// Only the request has it.
@@ -174,164 +174,164 @@ pub enum DeclareDifference {
 /// The condition of a `queue.delete`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum DeleteCondition {
-    /// Only without ready messages.
+    /// Delete the queue only if it has no ready messages.
     #[error("if-empty")]
     IfEmpty,
-    /// Only without consumers.
+    /// Delete the queue only if it has no consumers.
     #[error("if-unused")]
     IfUnused,
 }
 
-/// What is wrong with the `expiration` of a message.
+/// Why the `expiration` property of a message is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ExpirationFault {
-    /// Digits, and then something else.
+    /// Other characters follow the digits.
     #[error("{{leftover_string,\"{0}\"}}")]
     Leftover(Box<str>),
-    /// Below zero.
+    /// The number is negative.
     #[error("{{value_negative,{0}}}")]
     Negative(i64),
-    /// No digits to begin with.
+    /// The text does not start with a number.
     #[error("no_integer")]
     NoInteger,
-    /// Above ten years; as text, since it may be of any length.
+    /// The time exceeds ten years. It is kept as text, because it may have any length.
     #[error("{{value_too_large,{0}}}")]
     TooLarge(Box<str>),
 }
 
-/// What is wrong with a binding.
+/// Why a binding is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum BindingFault {
-    /// The destination of a local-random binding does not exist.
+    /// The destination of a local-random binding is not a queue.
     #[error("Destination not found")]
     DestinationNotFound,
-    /// `x-match` is no string.
+    /// `x-match` is not a string.
     #[error("Invalid x-match field type {type_name} (value {value}); expected longstr")]
     HeadersMatchType {
         type_name: Box<str>,
         value: Box<str>,
     },
-    /// `x-match` is an unknown word.
+    /// `x-match` has an unknown value.
     #[error(
         "Invalid x-match field value {}; expected all, any, all-with-x, or any-with-x", Binary(.0)
     )]
     HeadersMatchValue(Box<str>),
-    /// An exchange type that takes no binding keys.
+    /// The exchange type accepts only the empty binding key.
     #[error("Non empty binding '{0}' key not permitted")]
     KeyNotEmpty(Box<str>),
-    /// An exchange type that takes classic queues only.
+    /// The exchange type accepts only classic queues.
     #[error("Queue type {} not valid for this exchange type", .0.module_name())]
     QueueKindNotValid(QueueKind),
-    /// More `#` words than the trie walks in bounded time.
+    /// The key has more `#` words than the topic trie can match in bounded time.
     #[error(
         "Topic binding key '{key}' uses {count} '#' wildcards, at most {} are allowed",
         TOPIC_HASHES_MAX
     )]
     TooManyHashes { key: Box<str>, count: usize },
-    /// A weight that is no integer.
+    /// The weight is not an integer.
     #[error("The binding key must be an integer: <<\"{0}\">>")]
     WeightNotInteger(Box<str>),
-    /// A weight of zero or less.
+    /// The weight is zero or negative.
     #[error("The binding key must be greater than 0")]
     WeightNotPositive,
-    /// More buckets than the ring may have.
+    /// The weight exceeds the maximum number of buckets for one binding.
     #[error("The binding key must not be greater than {max}")]
     WeightTooLarge { max: u32 },
 }
 
-/// What is wrong with an argument of an exchange.
+/// Why an argument of an exchange is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum ExchangeArgumentFault {
-    /// A delayed exchange that routes like a delayed exchange.
+    /// `x-delayed-type` is itself `x-delayed-message`.
     #[error("Invalid argument, 'x-delayed-message' can't be used for 'x-delayed-type'")]
     DelayedByItself,
-    /// A delayed exchange without the type that it routes by.
+    /// A delayed exchange has no `x-delayed-type` string.
     #[error("Invalid argument, 'x-delayed-type' must be an existing exchange type")]
     DelayedTypeMissing,
-    /// Two sources for the hash.
+    /// Both `hash-header` and `hash-property` are set.
     #[error("hash-header and hash-property are mutually exclusive")]
     HashSourcesExclusive,
-    /// `hash-header` or `hash-property` that is no string.
+    /// `hash-header` or `hash-property` is not a string.
     #[error("Invalid argument, '{0}' must be a string")]
     HashSourceType(Box<str>),
-    /// A history length that is no positive integer.
+    /// The history length is not a positive integer.
     #[error("Invalid argument {0}, 'x-recent-history-length' must be a positive integer")]
     HistoryLength(Box<str>),
-    /// A history longer than the broker keeps.
+    /// The history length exceeds the broker's maximum.
     #[error("Invalid argument, 'x-recent-history-length' must not be greater than {max}")]
     HistoryTooLong { max: u32 },
-    /// A property that is not hashed.
+    /// `hash-property` names a property that cannot be hashed.
     #[error("Unsupported property: {0}")]
     UnsupportedHashProperty(Box<str>),
 }
 
-/// What is wrong with a policy. `Display` is the whole reason as the HTTP API shows it.
+/// Why a policy is invalid. `Display` gives the complete reason that the HTTP API shows.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum PolicyFault {
-    /// An `apply-to` that is none.
+    /// The value of `apply-to` is unknown.
     #[error(
         "Validation failed\n\napply-to '{0}' unrecognised; should be one of: 'queues', 'classic_queues',  'quorum_queues', 'streams', 'exchanges', or 'all'\n"
     )]
     ApplyTo(Box<str>),
-    /// A definition without keys.
+    /// The definition has no keys.
     #[error("Validation failed\n\nno policy provided\n")]
     Empty,
-    /// The definition is no object.
+    /// The definition is not a map.
     #[error("Validation failed\n\ndefinition should be a map, actually was {0}\n")]
     DefinitionNotMap(Term),
-    /// Fields that must be there.
+    /// These required fields are missing.
     #[error("[{}]", .0.iter().map(|key| format!("{{key_missing,{key}}}")).collect::<Vec<_>>().join(","))]
     FieldsMissing(Vec<Box<str>>),
-    /// A pattern that is no regular expression.
+    /// The pattern is not a valid regular expression.
     #[error(
         "Validation failed\n\npattern should be regular expression but is invalid: {{\"{problem}\",{position}}}\n"
     )]
     Pattern { problem: Box<str>, position: usize },
-    /// A pattern that is no string.
+    /// The pattern is not a string.
     #[error("Validation failed\n\npattern should be a binary but was {0}\n")]
     PatternNotString(Term),
-    /// A priority that is no number.
+    /// The priority is not a number.
     #[error("Validation failed\n\npriority should be a number, actually was {0}\n")]
     Priority(Term),
-    /// A retry type without the delay.
+    /// A retry type is set without `delayed-retry-min`.
     #[error("Validation failed\n\ndelayed-retry-min is required when delayed-retry-type is {0}\n")]
     RetryWithoutMin(Box<str>),
-    /// A longest delay that is shorter than the shortest.
+    /// `delayed-retry-max` is below `delayed-retry-min`.
     #[error(
         "Validation failed\n\ndelayed-retry-max ({max}) must not be smaller than delayed-retry-min ({min})\n"
     )]
     RetryMaxBelowMin { min: i64, max: i64 },
-    /// Keys that no policy, or no operator policy, may hold.
+    /// These keys are unknown, or are not allowed in an operator policy.
     #[error("Validation failed\n\n{} are not recognised policy settings\n", Term::pairs(.0))]
     UnknownKeys(Vec<(Box<str>, Term)>),
-    /// A value out of the key's range. `noun` names the key as RabbitMQ does.
+    /// The value is invalid for the key. `noun` is RabbitMQ's description of the value.
     #[error("Validation failed\n\n{value} is not a valid {noun}\n")]
     Value {
         key: Box<str>,
         value: Term,
         noun: Box<str>,
     },
-    /// A key that older releases had.
+    /// The key existed only in older RabbitMQ releases.
     #[error("Validation failed\n\nuse of deprecated {0} argument is not permitted\n")]
     Retired(Box<str>),
 }
 
-/// What is wrong with the limits of a vhost or a user.
+/// Why the limits of a vhost or a user are invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum LimitFault {
-    /// Something else than a whole number.
+    /// The value is not an integer.
     #[error("{name} should be a number, actually was {value}")]
     NotInteger { name: Box<str>, value: Term },
-    /// Names of no limit.
+    /// These limit names are unknown.
     #[error("Unrecognised terms {} in limits", Term::pairs(.0))]
     Unknown(Vec<(Box<str>, Term)>),
 }
 
-/// Who has a limit.
+/// A user or a vhost, as the subject of a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 pub enum Tenant {
     /// A user.
@@ -342,7 +342,7 @@ pub enum Tenant {
     Vhost(VhostName),
 }
 
-/// What is limited.
+/// The quantity that a tenant's limit restricts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 pub enum TenantThing {
     /// Open channels.
@@ -351,19 +351,19 @@ pub enum TenantThing {
     /// Consumers.
     #[error("consumer")]
     Consumer,
-    /// Deliveries that are not settled.
+    /// Unacknowledged deliveries.
     #[error("unacked delivery")]
     Unacked,
-    /// Bytes of a message's body.
+    /// The size of a message body, in bytes.
     #[error("message size")]
     MessageSize,
-    /// Connections opened in a second.
+    /// New connections per second.
     #[error("connection rate")]
     ConnectionRate,
-    /// Messages published in a second.
+    /// Published messages per second.
     #[error("publish rate")]
     PublishRate,
-    /// Bytes of bodies published in a second.
+    /// Published body bytes per second.
     #[error("publish bytes rate")]
     PublishBytesRate,
 }

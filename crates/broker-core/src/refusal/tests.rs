@@ -1,4 +1,4 @@
-//! Every text, code and scope of the reference, in one table.
+//! Checks the text, reply code and scope of refusals against the reference values.
 
 use super::*;
 

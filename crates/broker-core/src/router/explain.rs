@@ -1,7 +1,7 @@
-//! Why a message goes where it goes: every binding that matched, in the order of the walk.
+//! Explains the route of a message by listing every binding that matched, in routing order.
 //!
-//! For people who ask, not for the path of a message: each binding is tried by the rule itself,
-//! and the answer to "which queues" is still `route`'s.
+//! This is for diagnostics and is not on the publish path. It tests each binding directly instead
+//! of using the routing table. `route` remains the authority on which queues get the message.
 
 use std::sync::Arc;
 
@@ -17,31 +17,31 @@ use crate::metadata::{Binding, Exchange, Vhost};
 use crate::names::ExchangeName;
 use crate::refusal::Result;
 
-/// How a message went on from an exchange.
+/// How a message left an exchange.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum Via {
-    /// Nothing matched; the alternate exchange took over.
+    /// No binding matched, so it went to the alternate exchange.
     AlternateExchange(ExchangeName),
-    /// A binding.
+    /// It matched this binding.
     Binding(Arc<Binding>),
-    /// The default exchange's implicit binding.
+    /// It matched the default exchange's implicit binding to this queue.
     QueueName(QueueId),
-    /// The exchange holds the message for so many milliseconds first.
+    /// The exchange first holds it for this many milliseconds.
     Delay { delay_ms: u64 },
 }
 
-/// One step of a message.
+/// One step of a message's route.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouteStep {
-    /// The exchange that it was at.
+    /// The exchange that routed the message.
     pub exchange: ExchangeName,
-    /// How it went on.
+    /// How the message left the exchange.
     pub via: Via,
 }
 
 impl Vhost {
-    /// The steps of a message, in order. Empty when it goes nowhere.
+    /// Returns the steps of a message's route, in order. The list is empty if nothing matches.
     ///
     /// # Errors
     /// Those of `route`.
@@ -114,7 +114,8 @@ impl Vhost {
             .collect()
     }
 
-    /// What an exchange that chooses has chosen: the same seed chooses the same again.
+    /// Returns the targets that a hash or random exchange selects. The same seed selects the same
+    /// targets as in `route`.
     fn chosen(&self, exchange: &Exchange, request: &RouteRequest<'_>) -> SmallVec<[Target; 8]> {
         let mut targets = SmallVec::new();
         self.targets_of(exchange, request, &mut targets, &mut Routed::default());

@@ -1,4 +1,4 @@
-//! What routing wants to know of a message: its exchange, its keys, and on demand its headers.
+//! The input of routing: a message's exchange, its keys and, on demand, its headers.
 
 use amqp::{Properties, Table, Value};
 use smallvec::SmallVec;
@@ -10,28 +10,28 @@ use crate::refusal::{Refusal, Result};
 const CARBON_COPY: &str = "CC";
 const BLIND_CARBON_COPY: &str = "BCC";
 
-/// A message on its way. Built for each publish; borrows everything.
+/// A message to route. It is built for each publish and borrows all its data.
 #[derive(Clone, Copy)]
 pub struct RouteRequest<'a> {
-    /// The exchange that it was published to; empty for the default one.
+    /// The exchange that the message was published to. Empty for the default exchange.
     pub exchange: &'a str,
     /// The routing key.
     pub routing_key: &'a [u8],
-    /// Keys of the `CC` and `BCC` headers.
+    /// The keys from the `CC` and `BCC` headers.
     pub extra_keys: &'a [&'a [u8]],
-    /// The message's properties, for exchanges that look at them.
+    /// The message's properties, for the exchange types that read them.
     pub message: &'a dyn MessageView,
-    /// A random number, for exchanges that choose at random.
+    /// A random number, for the exchange types that choose at random.
     pub seed: u64,
-    /// Whether a client publishes: internal exchanges refuse it. Dead-lettering and the firehose
-    /// may.
+    /// Whether a client published the message, in which case an internal exchange refuses it.
+    /// Dead-lettering and the firehose may use internal exchanges.
     pub from_publisher: bool,
-    /// Whether a queue lives on this node; `None` when all do.
+    /// Returns whether a queue is on this node. `None` treats all queues as local.
     pub is_local: Option<&'a dyn Fn(QueueId) -> bool>,
 }
 
 impl<'a> RouteRequest<'a> {
-    /// A client's publish without extra keys.
+    /// Creates the request for a client's publish without `CC` or `BCC` keys.
     pub fn publish(exchange: &'a str, routing_key: &'a [u8], message: &'a dyn MessageView) -> Self {
         Self {
             exchange,
@@ -49,10 +49,11 @@ impl<'a> RouteRequest<'a> {
     }
 }
 
-/// The extra routing keys in the `CC` and `BCC` headers. Elements that are no strings are skipped.
+/// Returns the routing keys in the `CC` and `BCC` headers. Elements that are not strings are
+/// skipped.
 ///
 /// # Errors
-/// `InvalidCarbonCopy` when one of the headers is no array.
+/// `InvalidCarbonCopy` if one of the headers is not an array.
 // rabbitmq docs: sender-selected distribution
 pub fn carbon_copy_keys(headers: &Table) -> Result<SmallVec<[&[u8]; 4]>> {
     let mut keys = keys_in(headers, CARBON_COPY)?;
@@ -60,16 +61,16 @@ pub fn carbon_copy_keys(headers: &Table) -> Result<SmallVec<[&[u8]; 4]>> {
     Ok(keys)
 }
 
-/// Whether there is a `CC` or `BCC` header; the others are not decoded.
+/// Returns whether there is a `CC` or `BCC` header, without decoding the other headers.
 pub fn has_carbon_copies(properties: Properties<'_>) -> bool {
     let has = |name| properties.header(name).is_some();
     properties.has_headers() && (has(CARBON_COPY) || has(BLIND_CARBON_COPY))
 }
 
-/// The keys of the `BCC` header alone, which nobody but the router may see.
+/// Returns only the keys of the `BCC` header, which must stay hidden outside routing.
 ///
 /// # Errors
-/// `InvalidCarbonCopy` when the header is no array.
+/// `InvalidCarbonCopy` if the header is not an array.
 pub fn bcc_keys(headers: &Table) -> Result<SmallVec<[&[u8]; 4]>> {
     keys_in(headers, BLIND_CARBON_COPY)
 }

@@ -1,4 +1,4 @@
-//! What routing takes from a message.
+//! Tests of reading routing keys from the `CC` and `BCC` headers.
 
 use amqp::{Table, Value};
 

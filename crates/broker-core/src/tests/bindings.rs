@@ -1,4 +1,4 @@
-//! Stories of bindings.
+//! Scripted tests of bindings.
 
 use super::check;
 

@@ -1,4 +1,4 @@
-//! Stories of exchanges.
+//! Scripted tests of exchanges.
 
 use super::check;
 

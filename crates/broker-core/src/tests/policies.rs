@@ -1,4 +1,4 @@
-//! Stories of policies.
+//! Scripted tests of policies.
 
 use super::check;
 

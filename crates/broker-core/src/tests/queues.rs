@@ -1,4 +1,4 @@
-//! Stories of queues.
+//! Scripted tests of queues.
 
 use super::check;
 

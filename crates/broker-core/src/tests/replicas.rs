@@ -1,5 +1,5 @@
-//! Random changes: two replicas agree, one of them restored on the way, and every route agrees
-//! with its explanation.
+//! Applies random changes to two replicas, one of which is restored from a snapshot midway. Checks
+//! that the replicas agree and that every route matches its explanation.
 
 use std::collections::BTreeSet;
 

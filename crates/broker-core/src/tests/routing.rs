@@ -1,4 +1,4 @@
-//! Stories of messages on their way.
+//! Scripted tests of routing.
 
 use super::check;
 

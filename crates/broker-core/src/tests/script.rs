@@ -1,12 +1,15 @@
-//! A small language for stories of the topology.
+//! A small scripting language for metadata tests.
 //!
-//! A line is a command; ` => ` and the outcome may follow. Without it the command must not be
-//! refused. Outcomes are events in short form, separated by `; `, or `CODE text` of a refusal.
-//! Arguments are `key=value`: `5` is an s32, `5l` an s64, `5b` an s8, `1.5` a double, `true` a
-//! truth value, `void` nothing, `[a,b]` an array, anything else (or `'5'`) a long string.
+//! Each line is a command, optionally followed by `=>` and the expected outcome. A command without
+//! an expected outcome must not be refused. An outcome is either a list of events in short form,
+//! separated by semicolons, or the `CODE text` of a refusal.
 //!
-//! Before each change the verdict of `check` is compared with that of `apply`; after each story the
-//! value is stored, restored and compared.
+//! Arguments are written as `key=value`. `5` is an s32, `5l` an s64, `5b` an s8, `1.5` a double,
+//! `true` a boolean, `void` a void value and `[a,b]` an array. Anything else, including `'5'`, is a
+//! long string.
+//!
+//! For each change, the result of `Metadata::check` is compared with that of `apply`. After each
+//! script the metadata is stored, restored and compared.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,7 @@ use crate::router::{RouteRequest, Routed};
 use crate::settings::Origin;
 use crate::term::Term;
 
-/// Runs a story.
+/// Runs a script.
 pub(super) fn check(story: &str) {
     let mut stage = Stage::new();
     for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -49,7 +52,7 @@ struct Stage {
     seed: u64,
 }
 
-/// A command line, cut into words.
+/// A command line, split into plain words and `key=value` arguments.
 struct Words<'a> {
     plain: Vec<&'a str>,
     arguments: Table,
@@ -448,7 +451,7 @@ impl Stage {
         }
     }
 
-    /// One policy, or none.
+    /// Replaces the file policies with one policy, or with none.
     fn file_policies(&self, words: &mut Words<'_>) -> MetadataChange {
         if words.plain.is_empty() {
             return MetadataChange::ReplaceFilePolicies {
@@ -547,7 +550,7 @@ impl Stage {
         vhost.queue(words.next()).unwrap()
     }
 
-    /// What somebody set for a queue, with its origin.
+    /// Lists the settings that are set for a queue, each with its origin.
     fn settings(&self, words: &mut Words<'_>) -> String {
         let record = self.record(words);
         let explained = self.metadata.explain_settings(record).unwrap();
@@ -609,7 +612,7 @@ impl Stage {
         names.join(" ")
     }
 
-    /// All but the standard ones.
+    /// Lists all exchanges except the standard ones.
     fn exchanges(&self) -> String {
         let all = || self.metadata.vhosts().flat_map(Vhost::exchanges);
         assert_eq!(all().count(), self.metadata.exchange_count());
@@ -748,7 +751,7 @@ fn is_new(created: bool) -> &'static str {
     if created { "new" } else { "same" }
 }
 
-/// An event in short form; implicit ones of a vhost are left out.
+/// Formats an event in short form.
 fn show(event: &MetadataEvent) -> Option<String> {
     use MetadataEvent as E;
     Some(match event {

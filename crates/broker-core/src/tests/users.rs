@@ -1,4 +1,4 @@
-//! Stories of users, their permissions and limits.
+//! Scripted tests of users, their permissions and their limits.
 
 use super::check;
 

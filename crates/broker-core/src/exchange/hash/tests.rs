@@ -1,4 +1,4 @@
-//! Shares, stability and the sources of the hash.
+//! Tests of the distribution, the stability and the input of the hash exchanges.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ fn a_new_destination_takes_keys_and_moves_no_other() {
 
 #[test]
 fn the_hash_stays_the_same_for_ever() {
-    // A change of these numbers would send keys to other queues after an upgrade.
+    // Changing these numbers would send keys to other queues after an upgrade.
     assert_eq!(hash(b""), 0xf52a_15e9_a9b5_e89b);
     assert_eq!(hash(b"key"), 0x487e_b6f7_e0ea_7e7c);
     let ring = ring(&["1"; 10]);

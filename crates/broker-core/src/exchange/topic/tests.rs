@@ -1,4 +1,4 @@
-//! The rule of topic keys as a table, and the trie against the rule.
+//! Examples of topic matching, and a property test of the trie against `key_matches`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Incremental policy selection, and the limits on new patterns.
+//! Tests of incremental policy selection and of the limits on new patterns.
 
 use amqp::Table;
 use proptest::prelude::*;
@@ -92,14 +92,14 @@ fn any_change() -> impl Strategy<Value = MetadataChange> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Restoring a snapshot tries every policy on every object.
+    /// A restored snapshot is the reference, because restoring tries every policy on every object.
     #[test]
     fn incremental_selection_equals_trying_every_policy(
         changes in prop::collection::vec(any_change(), 1..20),
     ) {
         let mut metadata = with_queues(["a", "ab", "bc", "c"].map(String::from));
         for change in &changes {
-            // A policy from a file refuses other changes.
+            // A change to a policy that came from a file is refused.
             let _ = metadata.apply(change);
             let restored = Metadata::try_from(metadata.snapshot()).unwrap();
             for queue in metadata.queues() {

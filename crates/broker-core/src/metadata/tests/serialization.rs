@@ -1,4 +1,4 @@
-//! What is stored can be read again, also by later versions.
+//! Tests that stored changes and snapshots can be read back, also by later releases.
 
 use amqp::{Table, Value};
 
