@@ -6,7 +6,8 @@ use serde_json::Value;
 use crate::flow::ChannelHold;
 use crate::rate::{MessageStats, Rate};
 
-/// A request's header that tells the clients whose connections it closes why.
+/// The request header that carries the reason given to clients whose connections the request
+/// closes.
 pub const REASON_HEADER: &str = "x-reason";
 
 /// A connection.

@@ -1,5 +1,5 @@
-//! Answers to why: what limits a queue, which settings it goes by, where a message would go, what
-//! holds a publisher.
+//! Diagnostics: what limits a queue, its effective settings, where a message would be routed, and
+//! what blocks a publisher.
 
 use std::collections::BTreeMap;
 

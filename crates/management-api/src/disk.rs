@@ -1,4 +1,4 @@
-//! What takes room on the disk, and what keeps it there.
+//! Disk usage, and the messages that keep segments from being deleted.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The body of every refusal that has one.
+//! The JSON body of error responses.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

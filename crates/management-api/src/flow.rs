@@ -1,5 +1,5 @@
-//! Flow control: who is held, by what, since when, and by which lever. Sizes in bytes, times in
-//! milliseconds.
+//! Flow control state: which channels are blocked, by what, since when, and through which
+//! mechanism. Sizes are in bytes and times in milliseconds.
 
 use serde::{Deserialize, Serialize};
 

@@ -50,7 +50,7 @@ pub struct Alarm {
 }
 
 impl Health {
-    /// All is well.
+    /// Returns the result of a check that passed.
     pub fn ok() -> Self {
         Self {
             status: "ok".into(),
@@ -58,7 +58,7 @@ impl Health {
         }
     }
 
-    /// Something is not.
+    /// Returns the result of a check that failed for `reason`.
     pub fn failed(reason: impl Into<String>) -> Self {
         Self {
             status: "failed".into(),

@@ -1,6 +1,7 @@
-//! A small blocking client of the HTTP API, for programs that ask now and then.
+//! A small blocking client of the HTTP API, for programs that make occasional requests.
 //!
-//! Knows how requests are written and how refusals read; must not know what is asked for.
+//! [`Client`] handles TLS, authentication and error responses. The caller supplies the paths and
+//! interprets the bodies.
 
 mod error;
 mod server_verifier;
@@ -32,25 +33,25 @@ use tls_connector::TlsConnector;
 
 pub use error::ClientError;
 
-/// Most bytes of an answer: the queues of a large broker, or its definitions.
+/// The maximum size of a response body. It must fit a large broker's queue list or definitions.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
 
-/// Where the API is, and who asks.
+/// The address of the API, and how to connect and log in to it.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// `http://host:port`, without `/api`.
     pub url: String,
-    /// User and password; without them only what needs no login answers.
+    /// User name and password. Without them, only routes that need no login can be used.
     pub credentials: Option<(String, String)>,
-    /// Longest time for a whole request; `None` waits as long as it takes.
+    /// The timeout for a whole request; `None` for no timeout.
     pub timeout: Option<Duration>,
     /// CA certificates, or the server's own certificate, in PEM; needed for `https`.
     pub certificates: Vec<u8>,
-    /// Takes any certificate.
+    /// Whether to skip verification of the server's certificate.
     pub insecure: bool,
 }
 
-/// An answer that is no refusal.
+/// A successful response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answered {
     /// HTTP status.
@@ -69,7 +70,7 @@ pub struct Client {
     operator_port: Option<u16>,
     /// The path of that node's key file, once the node has named it.
     key_file: OnceLock<Option<PathBuf>>,
-    /// What clients are told whose connections a request closes.
+    /// The reason given to clients whose connections a request closes.
     reason: Option<HeaderValue>,
 }
 
@@ -79,10 +80,10 @@ fn basic(user: &str, password: &str) -> String {
 }
 
 impl Client {
-    /// Connects with the first request.
+    /// Creates a client. It does not connect until the first request.
     ///
     /// # Errors
-    /// The address is no URL, or the certificates are none.
+    /// The URL or the certificates are invalid.
     pub fn new(options: ClientOptions) -> Result<Self, ClientError> {
         Self::build(options, None)
     }
@@ -166,7 +167,8 @@ impl Client {
         self
     }
 
-    /// Tells those whose connections it closes why, in one line.
+    /// Sets the reason given to clients whose connections this client closes. Control characters
+    /// are replaced by spaces, so the reason is one line.
     #[must_use]
     pub fn with_reason(mut self, reason: &str) -> Self {
         let line = reason.replace(|letter: char| letter.is_ascii_control(), " ");
@@ -174,23 +176,23 @@ impl Client {
         self
     }
 
-    /// Where it asks.
+    /// Returns the base URL of the broker.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Asks for an object or a list; `path` begins with `/api`.
+    /// Gets an object or a list. `path` begins with `/api`.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The request fails, or the API returns an error.
     pub fn get(&self, path: &str) -> Result<Value, ClientError> {
         Ok(self.send("GET", path, None)?.json)
     }
 
-    /// Asks for something of a known shape.
+    /// Gets a resource and deserializes it as `T`.
     ///
     /// # Errors
-    /// No answer, a refusal, or another shape.
+    /// The request fails, the API returns an error, or the body is not a `T`.
     pub fn get_as<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         serde_json::from_value(self.get(path)?).map_err(|error| ClientError::Unreadable {
             url: self.address(path),
@@ -198,18 +200,18 @@ impl Client {
         })
     }
 
-    /// Puts an object; answers whether it did not exist before.
+    /// Creates or updates an object. Returns whether it was created.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The request fails, or the API returns an error.
     pub fn put(&self, path: &str, body: &Value) -> Result<bool, ClientError> {
         Ok(self.send("PUT", path, Some(body))?.status == 201)
     }
 
-    /// Posts a request.
+    /// Sends a `POST` request and returns the response body.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The request fails, or the API returns an error.
     pub fn post(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
         Ok(self.send("POST", path, Some(body))?.json)
     }
@@ -217,31 +219,31 @@ impl Client {
     /// Deletes an object.
     ///
     /// # Errors
-    /// No answer, or a refusal; a missing object is one.
+    /// The request fails, or the API returns an error, as it does for a missing object.
     pub fn delete(&self, path: &str) -> Result<(), ClientError> {
         self.send("DELETE", path, None).map(|_| ())
     }
 
-    /// Deletes what the body names.
+    /// Sends a `DELETE` request with a body that names what to delete.
     ///
     /// # Errors
-    /// No answer, or a refusal; a missing object is one.
+    /// The request fails, or the API returns an error, as it does for a missing object.
     pub fn delete_with(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
         Ok(self.send("DELETE", path, Some(body))?.json)
     }
 
-    /// Asks whether all is well, of a path whose answer is no more than that.
+    /// Sends a `GET` request and checks only the status, as for a health probe.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The request fails, or the API returns an error.
     pub fn probe(&self, path: &str) -> Result<(), ClientError> {
         self.respond("GET", path, None).map(|_| ())
     }
 
-    /// Follows an answer that comes line by line for as long as it lasts.
+    /// Returns the lines of a streamed response as they arrive, until the stream ends.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The request fails, or the API returns an error.
     pub fn lines(
         &self,
         path: &str,
@@ -251,10 +253,11 @@ impl Client {
         Ok(BufReader::new(reader).lines())
     }
 
-    /// Posts a request whose response is a file; returns its length and a reader for it.
+    /// Sends a `POST` request whose response is a file. Returns the file's length and a reader for
+    /// it.
     ///
     /// # Errors
-    /// No response, a refusal, or a response without a length.
+    /// The request fails, the API returns an error, or the response has no length.
     pub fn download(&self, path: &str) -> Result<(u64, impl Read + use<>), ClientError> {
         let body = self.respond("POST", path, None)?.into_body();
         let bytes = body
@@ -266,10 +269,10 @@ impl Client {
         Ok((bytes, body.into_reader()))
     }
 
-    /// Sends a request of any method.
+    /// Sends a request with any method.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The request fails, or the API returns an error.
     pub fn send(
         &self,
         method: &str,
@@ -405,7 +408,8 @@ impl Client {
     }
 }
 
-/// Whether the URL names a loopback address, or the unspecified address that leads to one.
+/// Returns whether the URL names a loopback address, or the unspecified address, which also reaches
+/// the local host.
 fn is_this_machine(url: &Uri) -> bool {
     let host = url.host().unwrap_or_default().to_ascii_lowercase();
     match host.trim_matches(['[', ']']).parse::<IpAddr>() {

@@ -1,4 +1,4 @@
-//! What goes wrong in queues: incidents, and dead letters that cannot go.
+//! Problems in queues: incidents, and dead letters that cannot be delivered.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
-//! JSON shapes of the HTTP API: what the server writes and its clients read.
+//! The JSON types of the HTTP API, shared by the server and its clients.
 //!
-//! Field names and types are RabbitMQ's, since tools decode them strictly; what this broker has
-//! besides carries names of its own. Values only: must not know routes or the broker; HTTP only
-//! behind the feature `client`.
+//! Field names and types match RabbitMQ's, because tools decode them strictly. SluiceMQ's additions
+//! use new names. The crate does not depend on the broker. The feature `schema` adds JSON Schemas
+//! for the OpenAPI document, and the feature `client` adds a blocking HTTP client.
 
 mod access;
 mod client;

@@ -1,4 +1,4 @@
-//! Moving messages between queues, and sending dead letters back.
+//! Moving messages between queues, and redriving dead letters to where they came from.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -10,7 +10,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// A path under `/api` of these segments, each percent-encoded.
+/// Returns the path under `/api` that consists of these segments, each percent-encoded.
 pub fn api_path<S: AsRef<str>>(segments: impl IntoIterator<Item = S>) -> String {
     let mut path = String::from("/api");
     for segment in segments {

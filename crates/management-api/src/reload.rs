@@ -1,4 +1,4 @@
-//! Files that the broker reads again while it runs: what became of them, and what they would do.
+//! Reloading of configuration and policy files: its status, and the request for a dry run.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -28,7 +28,7 @@ pub struct FilesStatus {
 }
 
 impl FilesStatus {
-    /// Whether the files as they are are in force.
+    /// Returns whether the current files loaded without errors and are in effect.
     pub fn is_good(&self) -> bool {
         self.faults.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Text formatting that the broker and its command line must do alike.
+//! Text formatting that the broker and the command line tools share.
 
 use std::fmt::Display;
 

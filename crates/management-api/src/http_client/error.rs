@@ -5,42 +5,42 @@ use ureq::http;
 
 use crate::error::ErrorBody;
 
-/// Why a request has no answer of use.
+/// Why a request did not produce a usable response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The options cannot be used.
+    /// The client options are invalid.
     #[error("{0}")]
     Options(String),
-    /// Nobody answers, or the connection broke.
+    /// The server cannot be reached, or the connection was lost.
     #[error("cannot reach {url}: {why}")]
     Unreachable {
-        /// Where the request went.
+        /// The base URL of the server.
         url: String,
-        /// What the system says.
+        /// The underlying error.
         why: String,
     },
-    /// It took too long.
+    /// The request timed out.
     #[error("the request to {url} timed out")]
     TimedOut {
-        /// Where the request went.
+        /// The URL of the request.
         url: String,
     },
-    /// The API refused it.
+    /// The API returned an error status.
     #[error("{reason}")]
     Refused {
         /// HTTP status.
         status: u16,
-        /// The word for the kind.
+        /// The error type, such as `not_found`; empty if the response has none.
         error: String,
         /// The reason as text.
         reason: String,
     },
-    /// The answer is not what the API writes.
+    /// The response cannot be read, or does not have the expected form.
     #[error("invalid response from {url}: {why}")]
     Unreadable {
-        /// Where the request went.
+        /// The URL of the request.
         url: String,
-        /// What is wrong with it.
+        /// What is wrong with the response.
         why: String,
     },
 }
@@ -55,7 +55,7 @@ pub(super) fn refusal(status: u16, body: &[u8]) -> ClientError {
                 other => other.to_string(),
             },
         ),
-        // Health checks answer with a status and a reason; some refusals with nothing.
+        // Health checks return a status and a reason instead, and some errors have no body.
         Err(_) => {
             let json: Value = serde_json::from_slice(body).unwrap_or_default();
             let reason = json["reason"].as_str().or_else(|| one_line_of_text(body));
@@ -74,7 +74,8 @@ pub(super) fn refusal(status: u16, body: &[u8]) -> ClientError {
     }
 }
 
-/// The reason that a probe gives in plain text, as opposed to a proxy's page of HTML.
+/// Returns the one-line plain text reason of a failed probe. Returns `None` for other bodies, such
+/// as a proxy's HTML page.
 fn one_line_of_text(body: &[u8]) -> Option<&str> {
     let line = str::from_utf8(body).ok()?.strip_suffix('\n')?;
     let is_sentence = line.starts_with(char::is_alphabetic) && !line.contains(char::is_control);
