@@ -1,7 +1,8 @@
-//! Who asks, and what their tags let them do.
+//! Authentication and authorization of HTTP requests.
 //!
-//! Each handler names the tag that it needs by the type of its first argument; what a user may do
-//! with an object is asked from the broker's own permissions, as over AMQP.
+//! A handler declares the user tag that it requires by the type of its first argument: [`Caller`]
+//! (any management tag), [`Monitor`], [`Policymaker`] or [`Administrator`]. Operations on objects
+//! are then checked against the user's permissions, in the same way as over AMQP.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -20,7 +21,7 @@ use crate::connections::{Activity, Peer};
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
 use crate::state::Api;
 
-/// A user that may use the HTTP API.
+/// The authenticated user of a request.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Caller {
     pub(crate) user: UserName,
@@ -38,7 +39,7 @@ const POLICYMAKER: &str = "policymaker";
 const MANAGEMENT: &str = "management";
 
 impl Caller {
-    /// The holder of the operator key, acting under no broker user's name.
+    /// Returns the caller for the holder of the operator key, without a broker user's name.
     fn operator() -> Self {
         Self {
             user: UserName::new("operator"),
@@ -48,13 +49,14 @@ impl Caller {
         }
     }
 
-    /// The broker user that the request runs as, who is granted access to the vhosts that it creates.
+    /// Returns the broker user that the request runs as, if any. That user is granted access to the
+    /// vhosts that the request creates.
     pub(crate) fn broker_user(&self) -> Option<&UserName> {
         (!self.is_anonymous).then_some(&self.user)
     }
 
-    /// Takes the user's current tags, for a request that outlasts its login. Returns whether the
-    /// user still exists and may use the API.
+    /// Reloads the user's tags, for a long-running request. Returns whether the user still exists
+    /// and may use the API.
     pub(crate) fn refresh(&mut self, metadata: &Metadata) -> bool {
         if self.is_operator {
             return true;
@@ -72,12 +74,12 @@ impl Caller {
         self.has_any(&[ADMINISTRATOR])
     }
 
-    /// Whose connections the caller sees, if not everybody's.
+    /// Returns the user whose connections the caller may see, or `None` if it may see all.
     pub(crate) fn sees_only(&self) -> Option<&str> {
         (!self.is_monitor()).then(|| self.user.as_str())
     }
 
-    /// Sees everybody's connections, all vhosts and the nodes.
+    /// Returns whether the caller may see all connections, all vhosts and the nodes.
     pub(crate) fn is_monitor(&self) -> bool {
         self.has_any(&[ADMINISTRATOR, MONITORING])
     }
@@ -90,18 +92,19 @@ impl Caller {
         self.has_any(&[ADMINISTRATOR, MONITORING, POLICYMAKER, MANAGEMENT])
     }
 
-    /// Whether lists over all vhosts show this one.
+    /// Returns whether cluster-wide lists include this vhost.
     pub(crate) fn sees(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
         self.is_monitor() || metadata.permission(&self.user, vhost).is_some()
     }
 
-    /// Whether lists over all vhosts show what is declared in this one.
-    // rabbitmq: queues, exchanges and bindings are shown to monitoring users by their permissions
+    /// Returns whether cluster-wide lists include the objects declared in this vhost.
+    // rabbitmq: monitoring users see queues, exchanges and bindings only where they have
+    // permissions
     pub(crate) fn sees_into(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
         self.is_administrator() || metadata.permission(&self.user, vhost).is_some()
     }
 
-    /// Refuses paths into a vhost that is missing or not the user's.
+    /// Fails with 404 if the vhost does not exist or the caller has no access to it.
     pub(crate) fn enter(&self, metadata: &Metadata, vhost: &VhostName) -> Result<()> {
         metadata
             .vhost(vhost)
@@ -112,7 +115,7 @@ impl Caller {
         Ok(())
     }
 
-    /// As [`Caller::enter`], for things that monitoring users see in every vhost.
+    /// Like [`Caller::check_vhost_access`], for data that monitoring users may see in every vhost.
     pub(crate) fn look_into(&self, metadata: &Metadata, vhost: &VhostName) -> Result<()> {
         if self.is_monitor() {
             return metadata
@@ -123,7 +126,7 @@ impl Caller {
         self.enter(metadata, vhost)
     }
 
-    /// Refuses what the user may not do with an object of a vhost.
+    /// Fails unless the caller has permission for the operation in the vhost.
     // rabbitmq: management acts over AMQP with the user's own permissions
     pub(crate) fn permit(
         &self,
@@ -146,13 +149,13 @@ impl Caller {
     }
 }
 
-/// Any tag of the HTTP API.
+/// Requires any of the tags that give access to the HTTP API.
 impl FromRequestParts<Api> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
         let caller = authenticate(parts, api).await?;
-        // rabbitmq: who has no tag hears this wherever it asks
+        // rabbitmq: a user without a management tag gets this error on every route
         if !caller.may_manage() {
             return Err(ApiError::NotAuthorised("Not management user"));
         }
@@ -163,7 +166,7 @@ impl FromRequestParts<Api> for Caller {
     }
 }
 
-/// Tag `administrator`.
+/// A caller with the tag `administrator`.
 pub(crate) struct Administrator(pub(crate) Caller);
 
 impl FromRequestParts<Api> for Administrator {
@@ -178,7 +181,7 @@ impl FromRequestParts<Api> for Administrator {
     }
 }
 
-/// Tag `monitoring` or better.
+/// A caller with the tag `monitoring` or `administrator`.
 pub(crate) struct Monitor;
 
 impl FromRequestParts<Api> for Monitor {
@@ -193,7 +196,7 @@ impl FromRequestParts<Api> for Monitor {
     }
 }
 
-/// Tag `policymaker` or `administrator`.
+/// A caller with the tag `policymaker` or `administrator`.
 pub(crate) struct Policymaker(pub(crate) Caller);
 
 impl FromRequestParts<Api> for Policymaker {
@@ -232,8 +235,9 @@ fn is_operator_key(api: &Api, key: &[u8], peer: IpAddr) -> bool {
     peer.is_loopback() && api.operator_access().accepts(key)
 }
 
-/// Identifies the holder of the operator key. Tools send their default credentials beside the key:
-/// if those are an administrator's, the request runs under that name. If not, no login has failed.
+/// Identifies the holder of the operator key. Tools send their default credentials along with the
+/// key. If those belong to an administrator, the request runs under that name. Otherwise they are
+/// ignored and do not count as a failed login.
 fn operator(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAddr) -> Caller {
     let check = |(user, password): (String, Vec<u8>)| {
         api.authenticator().check_password(&user, &password, peer)
@@ -283,7 +287,7 @@ pub(crate) async fn check_login(
     }
 }
 
-/// The client's address; without a socket the request comes from this process.
+/// Returns the client's address. A request without a socket comes from this process.
 fn peer(parts: &Parts) -> IpAddr {
     let info = parts.extensions.get::<ConnectInfo<Peer>>();
     info.map_or(
@@ -292,7 +296,7 @@ fn peer(parts: &Parts) -> IpAddr {
     )
 }
 
-/// User and password of a `Basic` header.
+/// Returns the user name and password from a `Basic` authorization header.
 // rfc 7617, section 2
 fn basic_credentials(header: &str) -> Option<(String, Vec<u8>)> {
     let (scheme, encoded) = header.split_once(' ')?;

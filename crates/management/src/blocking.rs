@@ -1,11 +1,11 @@
-//! Work that may take long, done apart from the threads that serve connections.
+//! Runs slow work on Tokio's blocking pool, away from the threads that serve connections.
 
 use crate::error::{ApiError, Result};
 
 /// Each piece of work can build a large response, so only a few run at a time.
 static RUNNING: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(8);
 
-/// Runs the work on a thread of its own kind and waits for it.
+/// Runs `work` on the blocking pool and waits for its result.
 pub(crate) async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -14,7 +14,7 @@ pub(crate) async fn apart<T: Send + 'static>(
         let _permit = permit;
         work()
     };
-    // Boxed, so that tokio's side is compiled for each answer and not for each piece of work.
+    // Boxed, so that Tokio's code is instantiated once per result type and not once per closure.
     let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,

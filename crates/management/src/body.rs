@@ -1,4 +1,5 @@
-//! Request bodies: JSON objects whose fields are read one by one, with RabbitMQ's errors.
+//! JSON request bodies. Handlers read the fields one by one, and get RabbitMQ's errors for missing
+//! or invalid ones.
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -13,8 +14,8 @@ use crate::error::{ApiError, Result};
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody, USUAL_BYTES_MAX};
 use crate::state::Api;
 
-/// The octets that a text in base64 stands for.
-// rabbitmq: white space in it means nothing
+/// Decodes base64 text.
+// rabbitmq: whitespace is ignored
 pub(crate) fn decoded(text: &str) -> Result<Vec<u8>> {
     BASE64_STANDARD
         .decode(text)
@@ -22,11 +23,11 @@ pub(crate) fn decoded(text: &str) -> Result<Vec<u8>> {
         .map_err(|_| ApiError::bad_request(json!(["not_base64", text])))
 }
 
-/// A JSON object, whatever the content type says; an empty body counts as `{}`.
+/// A request body parsed as a JSON object, regardless of the content type. An empty body is `{}`.
 #[derive(Debug, Default)]
 pub(crate) struct Body(pub(crate) Map<String, Value>);
 
-/// Reads the body, so it must be a handler's last argument, behind the caller.
+/// Reads the body, so it must be a handler's last argument, after the caller is authenticated.
 impl FromRequestParts<Api> for Body {
     type Rejection = ApiError;
 
@@ -72,12 +73,12 @@ impl Body {
         }
     }
 
-    /// The value of a field; `null` is none.
+    /// Returns the value of a field; `None` if it is missing or `null`.
     pub(crate) fn get(&self, key: &str) -> Option<&Value> {
         self.0.get(key).filter(|value| !value.is_null())
     }
 
-    /// Refuses a body that lacks one of these, naming all that it lacks.
+    /// Fails if any of these fields is missing. The error lists all missing fields.
     pub(crate) fn require(&self, keys: &[&str]) -> Result<()> {
         let missing: Vec<_> = keys
             .iter()
@@ -91,7 +92,7 @@ impl Body {
         }
     }
 
-    /// A truth value, also as a word; false when it is missing.
+    /// Returns a boolean field, which may also be written as a string. A missing field is false.
     // rabbitmq: management accepts "true" and "false"
     pub(crate) fn flag(&self, key: &str) -> Result<bool> {
         match self.0.get(key) {
@@ -106,7 +107,7 @@ impl Body {
         }
     }
 
-    /// A string.
+    /// Returns an optional string field.
     pub(crate) fn text(&self, key: &str) -> Result<Option<&str>> {
         match self.get(key) {
             None => Ok(None),
@@ -115,7 +116,7 @@ impl Body {
         }
     }
 
-    /// A string that [`Body::require`] has seen; a number is taken by its digits.
+    /// Returns a mandatory string field. A number is converted to its digits.
     pub(crate) fn required_text(&self, key: &str) -> Result<String> {
         match self.0.get(key) {
             Some(Value::String(text)) => Ok(text.clone()),
@@ -125,12 +126,13 @@ impl Body {
         }
     }
 
-    /// A value for the rules; `None` when it is missing.
+    /// Returns a field as a `broker-core` value; `None` if it is missing.
     pub(crate) fn term(&self, key: &str) -> Result<Option<Term>> {
         self.0.get(key).map(to_term).transpose()
     }
 
-    /// Arguments of a declaration; an empty list counts as an empty object, as some languages write it.
+    /// Returns the `arguments` of a declaration. An empty array counts as an empty object, because
+    /// some languages encode it that way.
     pub(crate) fn arguments(&self) -> Result<amqp::Table> {
         match self.get("arguments") {
             None => Ok(amqp::Table::default()),
@@ -161,8 +163,8 @@ fn holds_raw_value_key(value: &Value) -> bool {
     }
 }
 
-/// Whether a value is nothing, or something in it is.
-// rabbitmq: arguments may not hold null
+/// Returns whether the value is `null` or contains `null` at any depth.
+// rabbitmq: arguments may not contain null
 fn holds_null(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -176,7 +178,7 @@ fn not_text(value: &Value) -> ApiError {
     ApiError::bad_request(Value::from(vec!["not_string".into(), value.clone()]))
 }
 
-/// A JSON value as the rules take it.
+/// Converts a JSON value to the value type of `broker-core`.
 pub(crate) fn to_term(value: &Value) -> Result<Term> {
     Term::deserialize(value).map_err(|error| ApiError::bad_request(error.to_string()))
 }

@@ -1,23 +1,24 @@
-//! What limits a queue: one verdict out of its figures.
+//! Diagnoses what limits a queue's throughput.
 //!
-//! Pure: figures in, words out. Must not know how the figures are come by.
+//! [`QueueLoad::diagnose`] is a pure function from a queue's statistics to an explanation and a
+//! suggested next step. `routes::diagnostics` collects the statistics.
 
 use management_api::ConsumerLoad;
 use management_api::text::counted;
 
-/// What a verdict is read from.
+/// The statistics that a diagnosis is based on.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Figures {
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
-    /// Channels that the queue holds, and their messages that wait.
+    /// The number of channels that the queue blocks. `parked` counts their waiting messages.
     pub(crate) held_publishers: usize,
     pub(crate) parked: u64,
-    /// They are held for the memory that the queue takes, not for its capacity.
+    /// Whether the channels are blocked by the queue's memory use instead of its capacity.
     pub(crate) over_memory_share: bool,
-    /// They are held since the node is short of this, not for the queue's sake.
+    /// The resource that the node is low on, if an alarm blocks the channels instead of the queue.
     pub(crate) short_of: Option<&'static str>,
-    /// Messages a second over the last interval.
+    /// Messages per second over the last sampling interval, like the two rates below.
     pub(crate) published_per_s: f64,
     pub(crate) delivered_per_s: f64,
     pub(crate) acked_per_s: f64,
@@ -26,7 +27,7 @@ pub(crate) struct Figures {
     pub(crate) oldest_ready_ms: Option<u64>,
 }
 
-/// The verdict, with its sentence and the next step.
+/// The result of a diagnosis: a machine-readable name, an explanation and the next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) name: &'static str,
@@ -34,7 +35,8 @@ pub(crate) struct Verdict {
     pub(crate) next: Option<String>,
 }
 
-/// From here on a delivery without any ack in the queue counts as stuck.
+/// A delivery that is unacknowledged for this long counts as stuck, if the queue gets no acks at
+/// all.
 const STUCK_MS: u64 = 60_000;
 
 impl Figures {
@@ -43,13 +45,13 @@ impl Figures {
         at_prefetch || consumer.held_by.is_some()
     }
 
-    /// The mean time that a delivery is in hand, by what is in hand and what leaves.
+    /// Estimates the mean time from delivery to ack, from the unacked count and the ack rate.
     // Little's law.
     fn handling_ms(&self) -> Option<u64> {
         (self.acked_per_s > 0.0).then(|| (self.unacked as f64 * 1000.0 / self.acked_per_s) as u64)
     }
 
-    /// What limits the queue; publishers that are held come on top of it.
+    /// Returns what limits the queue. If publishers are blocked, the text says that first.
     pub(crate) fn verdict(&self) -> Verdict {
         let mut verdict = self.of_consumers();
         if self.held_publishers > 0 {
@@ -122,7 +124,7 @@ impl Figures {
         }
     }
 
-    /// A consumer that has kept a delivery for long while nothing is acknowledged.
+    /// Detects a consumer that has held a delivery for a long time while nothing is acknowledged.
     fn stuck(&self, all_full: bool) -> Option<Verdict> {
         let oldest = self
             .consumers
@@ -145,7 +147,8 @@ impl Figures {
         })
     }
 
-    /// A user or a vhost has as much in hand as it may, in this queue and others.
+    /// Detects that a user or vhost has reached its limit of unacked deliveries, over all its
+    /// queues.
     fn held_by_a_tenant(&self) -> Option<Verdict> {
         let limit = self
             .consumers
@@ -172,7 +175,7 @@ impl Figures {
             text.push_str(&format!("; processing takes about {ms} ms per message"));
         }
         let more = match self.acked_per_s > 0.0 {
-            // As many as take what comes in, and no fewer than one.
+            // Suggest enough additional consumers to match the publish rate, and at least one.
             true => {
                 let wanted = self.published_per_s / self.acked_per_s * count as f64;
                 (wanted.ceil() as usize).saturating_sub(count).max(1)

@@ -1,7 +1,7 @@
 //! Compresses responses with gzip for clients that accept it.
 //!
 //! A response is compressed as a whole, on a blocking thread and within the request's memory
-//! reservation. Streams are left alone, because compression would hold their events back.
+//! reservation. Streams are not compressed, because that would delay their events.
 
 use std::io::{Cursor, Write};
 
@@ -24,12 +24,12 @@ const BYTES_MIN: usize = 1024;
 /// Bounds the threads that compress, and the few hundred KiB that each encoder takes.
 static ENCODERS: Semaphore = Semaphore::const_new(4);
 
-/// Marks a response that can hold credentials beside text that somebody else chose. Its compressed
-/// size would reveal how much of the two is equal (the BREACH attack).
+/// Marks a response that can contain credentials next to text that an attacker can choose. Its
+/// compressed size would reveal how much of the two is equal (the BREACH attack).
 #[derive(Clone, Copy)]
 struct HoldsSecrets;
 
-/// Middleware for routes whose responses can hold credentials: they are never compressed.
+/// Middleware for routes whose responses can contain credentials: prevents their compression.
 pub(crate) async fn exempt(mut response: Response) -> Response {
     response.extensions_mut().insert(HoldsSecrets);
     response
@@ -59,7 +59,7 @@ pub(crate) async fn on_request(
     compressed(response, memory).await.into_response()
 }
 
-/// Returns the size of the body, unless it is a stream, too small, or must stay as it is.
+/// Returns the size of the body, unless it is a stream, is too small or can contain secrets.
 fn compressible_bytes(response: &Response) -> Option<usize> {
     let bytes = usize::try_from(response.body().size_hint().exact()?).ok()?;
     let holds_secrets = response.extensions().get::<HoldsSecrets>().is_some();
@@ -73,7 +73,8 @@ async fn compressed(response: Response, memory: Reservation) -> Result<Response>
     let plain = plain.map_err(|error| failed(error.to_string()))?;
     let permit = ENCODERS.acquire().await;
     let work = tokio::task::spawn_blocking(move || {
-        // The work goes on if the client disconnects, and stays accounted for until it ends.
+        // Compression continues if the client disconnects, so the permit and the reservation are
+        // held until it ends.
         let _held = (permit, memory);
         (gzip(&plain), plain)
     });

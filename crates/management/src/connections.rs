@@ -1,7 +1,7 @@
-//! Serves the connections of one HTTP listener, and bounds their number and their idle time.
+//! Serves the connections of one HTTP listener, and limits their number and their idle time.
 //!
-//! At the limit, a new connection replaces the one that has been longest without an authenticated
-//! request. So clients that cannot log in are unable to keep operators or health probes out.
+//! At the limit, a new connection replaces the one that has gone longest without an authenticated
+//! request. Clients that cannot log in therefore cannot lock out operators or health probes.
 
 use std::collections::HashMap;
 use std::io;
@@ -43,19 +43,20 @@ const FULL_LOG_EVERY: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(pub(crate) SocketAddr);
 
-/// What a connection is doing. Each of its requests carries it as an extension.
+/// Tracks whether a connection is serving an authenticated request. Each of its requests carries
+/// this as an extension.
 #[derive(Clone, Debug)]
 pub(crate) struct Activity(Arc<ActivityState>);
 
 #[derive(Debug)]
 struct ActivityState {
     is_authenticated: AtomicBool,
-    /// When it was accepted, or its last authenticated request ended.
+    /// When the connection was accepted, or when its last authenticated request ended.
     idle_since: Mutex<Instant>,
 }
 
 impl Activity {
-    /// The connection is not replaced until the response to its current request has been sent.
+    /// Protects the connection from replacement until the current response has been sent.
     pub(crate) fn authenticated(&self) {
         self.0.is_authenticated.store(true, Ordering::Relaxed);
     }
@@ -66,7 +67,7 @@ impl Activity {
     }
 }
 
-/// Lives until a response has been sent.
+/// Marks the connection as idle again when dropped, which happens once the response is sent.
 struct InRequest(Activity);
 
 impl Drop for InRequest {
@@ -87,7 +88,7 @@ struct Connections {
 }
 
 impl Connections {
-    /// Returns when fewer than `limit` connections are open.
+    /// Returns when fewer than `limit` connections are open, closing idle ones if necessary.
     async fn make_room(&mut self, limit: usize) {
         loop {
             while let Some(ended) = self.tasks.try_join_next_with_id() {

@@ -1,8 +1,9 @@
-//! Requests that a browser sends for a page of another origin.
+//! CORS, and protection against cross-site request forgery.
 //!
 //! A browser adds its stored Basic credentials to a form that any site submits. So a request that
 //! changes state is refused if the browser marks it as coming from another origin, unless that
-//! origin is configured for CORS. Tools send neither of the two headers, and are not affected.
+//! origin is configured for CORS. Other tools send neither `Origin` nor `Sec-Fetch-Site`, and are
+//! not affected.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, header};

@@ -1,7 +1,8 @@
-//! Counts the messages that delayed exchanges hold back, in the whole cluster.
+//! Counts the messages waiting in delayed exchanges, across the cluster.
 //!
-//! Every node knows the count of a durable exchange, whose messages are replicated. A transient one
-//! keeps each message on the node that it was published to, so the other nodes are asked for theirs.
+//! Every node knows the count of a durable exchange, whose messages are replicated. A transient
+//! exchange keeps each message on the node that it was published to, so the other nodes are queried
+//! for their counts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,12 +14,13 @@ use crate::list::ListQuery;
 use crate::peers::{self, Question};
 use crate::state::Api;
 
-/// What other nodes hold for transient delayed exchanges, by the id of the exchange's store.
+/// The other nodes' message counts for transient delayed exchanges, by the id of the exchange's
+/// store.
 #[derive(Debug, Default)]
 pub(crate) struct DelayedCounts(HashMap<u64, u64>);
 
 impl DelayedCounts {
-    /// Asks the other nodes, if one of these exchanges can have messages there.
+    /// Queries the other nodes, if any of these exchanges can have messages there.
     pub(crate) async fn gather(api: &Api, exchanges: &[Arc<ExchangeRecord>]) -> Self {
         let mut counts = Self::default();
         if !exchanges.iter().any(|exchange| is_per_node(exchange)) {
@@ -34,7 +36,8 @@ impl DelayedCounts {
         counts
     }
 
-    /// Returns the messages that the exchange holds back; `None` if it is not a delayed exchange.
+    /// Returns the number of messages waiting in the exchange; `None` if it is not a delayed
+    /// exchange.
     pub(crate) fn of(&self, api: &Api, exchange: &ExchangeRecord) -> Option<u64> {
         let remote = self.0.get(&exchange.delay_store?.0).copied();
         let known = api.broker().delayed_messages(exchange);
@@ -57,7 +60,7 @@ pub(crate) fn delayed_exchanges(api: &Api) -> Vec<Arc<ExchangeRecord>> {
         .collect()
 }
 
-/// Returns this node's response to [`Question::DelayedMessages`]: pairs of store id and count.
+/// Returns this node's response to [`PeerQuery::DelayedMessages`]: pairs of store id and count.
 pub(crate) fn own_counts(api: &Api) -> Vec<Value> {
     let exchanges = delayed_exchanges(api);
     let per_node = exchanges.iter().filter(|exchange| is_per_node(exchange));

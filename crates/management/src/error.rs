@@ -1,4 +1,4 @@
-//! Refusals as HTTP answers: the one place that knows status codes and RabbitMQ's words for them.
+//! Errors of the HTTP API, and their mapping to status codes and RabbitMQ's error bodies.
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -10,40 +10,40 @@ use serde_json::{Value, json};
 
 pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
-/// Why a request is not carried out, sorted by status.
+/// Why a request failed. Each variant determines the HTTP status.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ApiError {
-    /// 401: no credentials came.
+    /// 401: the request has no credentials.
     NoCredentials,
-    /// 401: they are wrong.
+    /// 401: the credentials are invalid.
     BadCredentials,
-    /// 401: they are right, but the user may not.
+    /// 401: the user is authenticated but not authorized.
     NotAuthorised(&'static str),
-    /// 401: the same, in AMQP's words.
+    /// 401: like `NotAuthorised`, with an AMQP reply text as the reason.
     Forbidden(String),
-    /// 403: a browser sent it for a page of another origin.
+    /// 403: a browser sent the request for a page of another origin.
     CrossSite,
-    /// 404: the thing that the path names is missing.
+    /// 404: the object that the path names does not exist.
     ObjectNotFound,
-    /// 404: something that the request names is missing, or not for this user.
+    /// 404: an object that the request refers to does not exist, or is hidden from this user.
     NotFound(String),
-    /// 400 with an error word of its own.
+    /// 400, with the given error type and reason.
     Refused { error: &'static str, reason: Value },
     /// 400: the body exceeds the limit of its route, and perhaps that of every route.
     BodyTooLarge {
         limit_bytes: usize,
         exceeds_all_limits: bool,
     },
-    /// 412.
+    /// 412: a precondition failed.
     Precondition(String),
     /// 503: too few members of the cluster can be reached.
     Unavailable(String),
-    /// 500: the text goes to the log.
+    /// 500: the text is logged and not sent to the client.
     Broken(String),
 }
 
 impl ApiError {
-    /// 400 of the usual kind.
+    /// Returns a 400 with the error type `bad_request`.
     pub(crate) fn bad_request(reason: impl Into<Value>) -> Self {
         Self::Refused {
             error: "bad_request",
@@ -51,8 +51,8 @@ impl ApiError {
         }
     }
 
-    /// 400 for fields that are missing, in the order given.
-    // rabbitmq: a list that is wider than a terminal has a line for each element
+    /// Returns a 400 that lists the missing fields in the order given.
+    // rabbitmq: a list that does not fit on one line is printed with one element per line
     pub(crate) fn missing(keys: &[&str]) -> Self {
         let keys: Vec<_> = keys
             .iter()
@@ -66,25 +66,25 @@ impl ApiError {
         Self::bad_request(format!("[{list}]"))
     }
 
-    /// 404 for what this user must not know of.
+    /// Returns the 404 for an object whose existence must not be revealed to this user.
     pub(crate) fn hidden() -> Self {
         Self::NotFound("Not Found".into())
     }
 }
 
-/// Letters of a line of Erlang's printed terms.
+/// The line width at which Erlang wraps printed terms.
 const LINE_WIDTH: usize = 80;
 
-/// What an operation over AMQP would be told as 403.
+/// The reason for an operation that AMQP would refuse with 403.
 pub(crate) const ACCESS_REFUSED: &str = "Access refused.";
 
 impl From<Refusal> for ApiError {
-    // rabbitmq: management answers to closes of its internal channels
+    // rabbitmq: how the management plugin responds when its internal channel is closed
     fn from(refusal: Refusal) -> Self {
         match &refusal {
             Refusal::VhostNotFound { .. } => return Self::NotFound("vhost_not_found".into()),
             Refusal::VhostProtected { .. } => return Self::Precondition(refusal.to_string()),
-            // The user must learn where the policy can be changed.
+            // Keep the full text: it tells the user where the policy can be changed.
             Refusal::PolicyReadOnly { .. } | Refusal::DeprecatedFeature { .. } => {
                 return Self::bad_request(refusal.to_string());
             }
@@ -140,7 +140,8 @@ impl IntoResponse for ApiError {
                 limit_bytes,
                 exceeds_all_limits,
             } => {
-                // rabbitmq: rabbit_mgmt_util:accept_body; its text stays as it is where it would refuse too.
+                // rabbitmq: rabbit_mgmt_util:accept_body; the text is unchanged where RabbitMQ
+                // would also refuse the body
                 let mut reason = "Exceeded HTTP request body size limit".to_owned();
                 if !exceeds_all_limits {
                     reason.push_str(&format!(" ({limit_bytes} bytes for this route)"));

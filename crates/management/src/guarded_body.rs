@@ -18,7 +18,8 @@ struct HeldBody {
     held: Arc<dyn Send + Sync>,
 }
 
-/// The server takes a chunk into its write queue long before a slow client has read it.
+/// A chunk that keeps the value alive. The server moves a chunk to its write queue long before a
+/// slow client has read it.
 struct HeldChunk {
     chunk: Bytes,
     _held: Arc<dyn Send + Sync>,

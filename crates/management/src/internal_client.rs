@@ -1,5 +1,7 @@
-//! A client within the process: publishes and gets single messages for the API, through a session
-//! and a channel like any other client, with the caller's own rights.
+//! An in-process client that publishes, gets and moves messages for the HTTP API.
+//!
+//! [`InternalClient`] uses a session and a channel like any AMQP client, so the caller's
+//! permissions and limits apply.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use tokio::sync::Notify;
 use crate::access::Caller;
 use crate::error::{ApiError, Result};
 
-/// Longest wait for a confirm; a full queue may hold its publishers.
+/// The longest wait for a publisher confirm. A full queue may block its publishers.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CHANNEL: u16 = 1;
@@ -29,7 +31,7 @@ pub(crate) struct InternalClient {
     published: u64,
 }
 
-/// A message to be published.
+/// A copy of a message, with the destination to publish it to.
 pub(crate) struct Copy {
     pub(crate) exchange: String,
     pub(crate) routing_key: Vec<u8>,
@@ -37,14 +39,15 @@ pub(crate) struct Copy {
     pub(crate) body: Vec<u8>,
 }
 
-/// A move whose parts are published.
+/// A move whose parts have been published and await their confirms.
 struct BegunMove<'a> {
     planned: PlannedMove<'a>,
-    /// The publish number of each part; `None` for one that came back or was refused at once.
+    /// The publish sequence number of each part; `None` for a part that was returned or refused
+    /// immediately.
     tags: Vec<Option<u64>>,
 }
 
-/// What the broker said of the messages that are under way.
+/// The client's outbox. It records the confirms and returns of outstanding publishes.
 #[derive(Debug, Default)]
 struct Verdicts {
     state: Mutex<Verdict>,
@@ -53,9 +56,9 @@ struct Verdicts {
 
 #[derive(Debug, Default)]
 struct Verdict {
-    /// The message that is being published came back.
+    /// Whether the current publish was returned.
     returned: bool,
-    /// Publishes that wait for a confirm, by number.
+    /// Sequence numbers of the publishes that await a confirm.
     open: BTreeSet<u64>,
     nacked: BTreeSet<u64>,
 }
@@ -84,7 +87,8 @@ impl Outbox for Verdicts {
         let mut state = self.state.lock();
         for outgoing in out {
             match outgoing {
-                // Full is told apart from unroutable by the nack that follows.
+                // A full queue is distinguished from an unroutable message by the nack that
+                // follows.
                 Outgoing::Return { .. } => state.returned = true,
                 Outgoing::Ack {
                     delivery_tag,
@@ -94,7 +98,7 @@ impl Outbox for Verdicts {
                     delivery_tag,
                     multiple,
                 } => state.settle(*delivery_tag, *multiple, false),
-                // Nothing is consumed or committed here.
+                // This client has no consumers and no transactions.
                 Outgoing::Deliver { .. }
                 | Outgoing::CancelConsumer { .. }
                 | Outgoing::ReturnFull { .. }
@@ -140,16 +144,15 @@ impl InternalClient {
         })
     }
 
-    /// The channel, for everything but publishing.
+    /// Returns the channel, for every operation except publishing.
     pub(crate) fn channel(&mut self) -> &mut Channel {
         &mut self.channel
     }
 
-    /// Publishes and waits until the broker has taken the message. Answers whether a queue has
-    /// it.
+    /// Publishes a message and waits for its confirm. Returns whether it was routed to a queue.
     ///
     /// # Errors
-    /// The exchange or a queue refuses it, or the broker does not confirm it in time.
+    /// The exchange or a queue refuses the message, or the confirm times out.
     pub(crate) async fn publish(
         &mut self,
         exchange: &str,
@@ -169,11 +172,12 @@ impl InternalClient {
         Ok(!returned)
     }
 
-    /// Publishes messages that the channel holds in a queue, given with their entries, and waits until the broker has
-    /// taken or refused each. Answers which of them all their targets have.
+    /// Publishes copies of messages that the channel holds in `queue`, each given with its entry
+    /// number, and waits until each is acked or nacked. Returns for each message whether all its
+    /// target queues accepted it.
     ///
     /// # Errors
-    /// The broker does not confirm them in time.
+    /// The confirms time out.
     pub(crate) async fn move_all(
         &mut self,
         queue: QueueId,
@@ -192,7 +196,8 @@ impl InternalClient {
         in_time.map(|()| moved)
     }
 
-    /// `None` when the rules refuse the message: it stays where it is, like one that no queue takes.
+    /// Publishes the parts of one move. Returns `None` if the publish is refused. The message then
+    /// stays in its queue, like an unroutable one.
     fn begin_move<'a>(
         &mut self,
         queue: QueueId,
@@ -220,7 +225,8 @@ impl InternalClient {
         Some(BegunMove { planned, tags })
     }
 
-    /// Answers whether the message may leave its queue. If not, the queue learns which targets have it.
+    /// Returns whether the message can be removed from its queue. If not, records which targets
+    /// already have it, so that a repeated move skips them.
     fn end_move(&self, begun: BegunMove<'_>, is_in_time: bool) -> bool {
         let BegunMove { planned, tags } = begun;
         let confirmed: Vec<usize> = {
@@ -235,7 +241,7 @@ impl InternalClient {
         is_moved
     }
 
-    /// Makes one publish; answers its number, and whether it came back at once.
+    /// Runs one publish. Returns its sequence number, and whether it was returned immediately.
     fn begin(
         &mut self,
         publish: impl FnOnce(&mut Channel) -> Result<(), Refusal>,
@@ -257,7 +263,7 @@ impl InternalClient {
         Ok((tag, verdict.returned))
     }
 
-    /// Waits until nothing is under way.
+    /// Waits until every outstanding publish is acked or nacked.
     async fn confirmed(&self) -> Result<()> {
         let all = tokio::time::timeout(CONFIRM_TIMEOUT, self.verdicts.confirmed()).await;
         all.map_err(|_| {
@@ -268,7 +274,7 @@ impl InternalClient {
         })
     }
 
-    /// Ends the session; what was got and not settled goes back.
+    /// Closes the session. Messages that were fetched and not settled are requeued.
     pub(crate) async fn close(self) {
         self.channel.close().await;
         self.session.close().await;
@@ -288,7 +294,7 @@ impl Verdicts {
     }
 }
 
-/// A publish that comes back when it has no route.
+/// Builds a publish with the mandatory flag, so that an unroutable message is returned.
 fn mandatory<'a>(
     exchange: &'a str,
     routing_key: &'a [u8],
@@ -305,8 +311,8 @@ fn mandatory<'a>(
     }
 }
 
-/// A refusal of a publish, which AMQP tells with the close of the channel.
-// rabbitmq: management tells code and text of the close of its channel
+/// Converts a refused publish, which would close an AMQP channel, to an API error.
+// rabbitmq: management reports the reply code and text with which its channel was closed
 fn refused_publish(refusal: &Refusal) -> ApiError {
     let number = refusal.code().number();
     match amqp::ReplyCode::from_number(number) {
@@ -316,8 +322,8 @@ fn refused_publish(refusal: &Refusal) -> ApiError {
     }
 }
 
-/// A refusal of a get, in AMQP's words.
-// rabbitmq: management tells the close of its channel; a want of rights is told without the code
+/// Converts a refused get to an API error with AMQP's reply text.
+// rabbitmq: management reports the channel close; a permission error has no numeric code
 pub(crate) fn refused_get(refusal: Refusal) -> ApiError {
     let number = refusal.code().number();
     match amqp::ReplyCode::from_number(number) {
@@ -331,7 +337,8 @@ pub(crate) fn refused_get(refusal: Refusal) -> ApiError {
     }
 }
 
-/// A refusal of an operation on an object that a body or a path names.
+/// Converts a refusal to an API error, with RabbitMQ's short reasons for a missing queue or
+/// exchange.
 pub(crate) fn missing(refusal: Refusal) -> ApiError {
     match refusal {
         Refusal::QueueNotFound { .. } => ApiError::NotFound("queue_not_found".into()),

@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 
 use crate::error::{ApiError, Result};
 
-/// The deepest request: a value at the nesting limit, and the levels that a request puts around it.
-/// The values themselves are checked against the exact limit later.
+/// The maximum depth of a request: a value at the nesting limit, plus the levels that a request
+/// wraps around it. The values themselves are checked against the exact limit later.
 const DOCUMENT_DEPTH_MAX: usize = amqp::TABLE_DEPTH_MAX + 8;
 
-/// Parses a request body. `not_json` is the reason that a syntax error is refused with.
+/// Parses a request body. `not_json` is the reason reported for a syntax error.
 pub(crate) fn parse(bytes: &[u8], not_json: &str) -> Result<Value> {
     let mut parser = serde_json::Deserializer::from_slice(bytes);
     let limited = Limited {
@@ -21,17 +21,18 @@ pub(crate) fn parse(bytes: &[u8], not_json: &str) -> Result<Value> {
     let parsed = limited.deserialize(&mut parser);
     match parsed.and_then(|value| parser.end().map(|()| value)) {
         Ok(value) => Ok(value),
-        // `Limited` accepts every type, so its limit is the only cause of a data error.
+        // `DepthLimited` accepts every type, so its limit is the only cause of a data error.
         Err(error) if error.is_data() => Err(storable::too_deep("the request body").into()),
         Err(_) => Err(ApiError::bad_request(not_json)),
     }
 }
 
-/// Estimates the memory of a parsed document beyond its strings, without parsing it.
+/// Estimates the memory that a parsed document needs in addition to its strings, without parsing
+/// it.
 pub(crate) fn structure_bytes(json: &[u8]) -> usize {
-    /// The first node of a map that is not empty.
+    /// The size of the first node of a non-empty map.
     const OBJECT_BYTES: usize = 640;
-    /// A value, in a list or map that may be half empty, with its allocation.
+    /// The size of one value with its allocation, in a list or map that may be half empty.
     const VALUE_BYTES: usize = 96;
     let (mut bytes, mut is_in_string, mut is_escaped) = (0, false, false);
     for byte in json {

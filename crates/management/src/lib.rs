@@ -1,8 +1,13 @@
-//! The HTTP API, its health checks and the metrics of a running broker.
+//! The HTTP API, health checks, Prometheus metrics and web UI of a running broker.
 //!
-//! Speaks RabbitMQ's paths, shapes and errors (`management-api` holds the shapes) and puts every
-//! change through the broker's one door. Must not know frames, storage or settings files; the
-//! shell says what to listen on.
+//! Paths, JSON and errors follow RabbitMQ's management plugin. The JSON types are in
+//! `management-api`. Metadata changes go through `Broker::apply`, as they do for AMQP clients.
+//!
+//! [`Management`] is the entry point: the `server` crate creates it with [`ManagementOptions`] and
+//! binds an [`HttpServer`] for each listener. `connections` accepts the sockets, `routes` holds the
+//! handlers, `access` authenticates the caller and `render` converts the broker's state to JSON. In
+//! a cluster, `peers` collects what only other nodes know. `statistics` samples the counters from
+//! which rates are computed, and `prometheus` serves the metrics.
 
 mod access;
 mod blocking;

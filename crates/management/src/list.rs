@@ -1,7 +1,8 @@
-//! Lists: filtered by name, sorted, cut into pages and columns as the query asks.
+//! List responses: filtering by name, sorting, pagination and column selection, as given in the
+//! query string.
 //!
-//! A row is turned into JSON only when it is shown or when the list is sorted by one of its
-//! fields, so that a page of many queues stays cheap.
+//! A row is rendered as JSON only if it is part of the response or if sorting needs its rendered
+//! fields. This keeps one page of a long queue list cheap.
 
 use std::cmp::Ordering;
 use std::ops::RangeBounds;
@@ -17,13 +18,13 @@ use serde_json::{Map, Value};
 use crate::error::{ApiError, Result};
 use crate::name_filter::NameFilter;
 
-/// Items of a page when the query does not say.
+/// The page size if the query does not give one.
 const PAGE_SIZE_DEFAULT: usize = 100;
-/// Most items of a page.
+/// The largest page size that a query may request.
 // rabbitmq: pagination
 const PAGE_SIZE_MAX: usize = 500;
 
-/// The query of a GET.
+/// The parameters of a request's query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ListQuery(Vec<(String, String)>);
 
@@ -54,7 +55,7 @@ impl ListQuery {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The same for a list that is answered whole.
+    /// Removes the `page` parameter, for a list that is never paginated.
     // rabbitmq: connections and channels of one vhost
     pub(crate) fn without_page(mut self) -> Self {
         self.0.retain(|(name, _)| name != "page");
@@ -65,7 +66,8 @@ impl ListQuery {
         self.get(key) == Some("true")
     }
 
-    /// Answers with the rows, which come in their natural order.
+    /// Responds with the rows, filtered, sorted and paginated as requested. `rows` must be in the
+    /// list's default order.
     pub(crate) fn answer<T>(
         &self,
         rows: Vec<T>,
@@ -75,8 +77,8 @@ impl ListQuery {
         self.answer_keyed(rows, name, show, |_, _| None)
     }
 
-    /// As [`ListQuery::answer`], where `key` tells some fields without showing the row: lists
-    /// sorted by those show no more rows than they answer.
+    /// Like [`ListQuery::respond`], but `key` returns some fields without rendering the row. If the
+    /// list is sorted by such a field, only the rows in the response are rendered.
     pub(crate) fn answer_keyed<T>(
         &self,
         rows: Vec<T>,
@@ -107,19 +109,19 @@ impl ListQuery {
         Ok(Json(page).into_response())
     }
 
-    /// As [`ListQuery::answer`], for lists that RabbitMQ never cuts into pages.
+    /// Like [`ListQuery::respond`], for lists that RabbitMQ never paginates.
     // rabbitmq: bindings, permissions, policies, parameters, consumers
     pub(crate) fn answer_whole<T>(&self, rows: Vec<T>, show: impl Fn(&T) -> Value) -> Response {
         let sorted = self.sorted(rows, &show, &|_, _| None);
         Json(self.shown(sorted, .., show)).into_response()
     }
 
-    /// Answers with one object.
+    /// Responds with the requested columns of one object.
     pub(crate) fn answer_one(&self, object: Value) -> Response {
         Json(self.columns().of(object)).into_response()
     }
 
-    /// The wanted columns of a range of rows.
+    /// Renders the requested columns of a range of rows.
     fn shown<T>(
         &self,
         sorted: Sorted<T>,
@@ -173,8 +175,8 @@ impl ListQuery {
     fn filter(&self) -> Filter {
         match self.get("name").filter(|name| !name.is_empty()) {
             None => Filter::All,
-            // rabbitmq: a broken expression matches nothing
-            // rabbitmq: names are looked for in any case
+            // rabbitmq: an invalid regular expression matches nothing
+            // rabbitmq: the name filter is case-insensitive
             Some(pattern) if self.is_true("use_regex") => {
                 NameFilter::new(&format!("(?i){pattern}"))
                     .map_or(Filter::Nothing, |regex| Filter::Matching(Box::new(regex)))
@@ -189,10 +191,10 @@ impl ListQuery {
     }
 }
 
-/// Rows in the order asked for.
+/// Rows in the requested order.
 enum Sorted<T> {
     Rows(Vec<T>),
-    /// Shown already, since they were sorted by what they show.
+    /// Rows that are already rendered, because they were sorted by a rendered field.
     Shown(Vec<Value>),
 }
 
@@ -209,13 +211,13 @@ impl Filter {
             Self::All => true,
             Self::Nothing => false,
             Self::Containing(part) => name.to_lowercase().contains(part.as_str()),
-            // An expression that gives up on a name has not found it.
+            // A name on which the expression reaches its step limit does not match.
             Self::Matching(regex) => regex.matches(name),
         }
     }
 }
 
-/// Which page.
+/// The requested page number, starting at 1, and page size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Paging {
     page: usize,
@@ -223,7 +225,7 @@ struct Paging {
 }
 
 impl Paging {
-    /// `None` without a page.
+    /// Returns `None` if the query has no `page` parameter.
     fn parse(query: &ListQuery) -> Result<Option<Self>> {
         let Some(page) = query.get("page") else {
             return Ok(None);
@@ -254,7 +256,7 @@ impl Paging {
 
     fn range(self, filtered: usize) -> Result<std::ops::Range<usize>> {
         let start = (self.page - 1).saturating_mul(self.size);
-        // rabbitmq: the page behind a full last one is there, and empty
+        // rabbitmq: the page after a full last page exists and is empty
         if start > filtered {
             let Self { page, size } = self;
             let reason =
@@ -268,7 +270,7 @@ impl Paging {
     }
 }
 
-/// The fields to show; `None` is all.
+/// The fields to return; `None` means all.
 struct Columns(Option<Vec<String>>);
 
 impl Columns {
@@ -287,7 +289,8 @@ impl Columns {
     }
 }
 
-/// Whether a path leads anywhere. In a list it is one of its elements'.
+/// Returns whether a path of field names exists. A path that reaches an array always does, and
+/// continues in each element.
 // rabbitmq: columns=listeners.port
 fn has(value: &Value, path: &[&str]) -> bool {
     match (path, value) {
@@ -320,7 +323,7 @@ fn at<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
     path.iter().try_fold(value, |value, key| value.get(key))
 }
 
-/// Missing values first, then truth values, numbers and strings.
+/// Orders missing values first, then booleans, numbers and strings.
 fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
     let rank = |value: Option<&Value>| match value {
         None | Some(Value::Null) => 0,

@@ -7,7 +7,7 @@ use management_api::{MemoryBreakdown, MemoryTotals};
 use crate::process::Process;
 use crate::state::Api;
 
-/// Parts of RabbitMQ's memory by name. Here all memory is one heap.
+/// The names of RabbitMQ's memory categories. This broker has one heap, so most are reported as 0.
 // rabbitmq: GET /api/nodes/{name}/memory
 const MEMORY_PARTS: [&str; 25] = [
     "connection_readers",
@@ -37,7 +37,7 @@ const MEMORY_PARTS: [&str; 25] = [
     "allocated_unused",
 ];
 
-/// What cannot be told apart yet is counted here.
+/// The category for all memory that cannot be attributed to another.
 const REMAINDER: &str = "other_system";
 
 pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
@@ -65,7 +65,7 @@ pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
     }
 }
 
-/// The parts of the node's memory in bytes, by name.
+/// Returns the node's memory use in bytes, by category.
 pub(crate) fn memory_parts(api: &Api) -> BTreeMap<String, u64> {
     breakdown(api).parts
 }
@@ -76,7 +76,7 @@ struct QueueBytes {
     quorum: u64,
 }
 
-/// Memory of the queues' own structures, message bodies not counted.
+/// Returns the memory of the queues' data structures, excluding message bodies.
 fn queue_bytes(api: &Api) -> QueueBytes {
     let records: Vec<_> = api.broker().metadata().queues().cloned().collect();
     let mut bytes = QueueBytes::default();

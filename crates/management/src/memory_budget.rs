@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{ApiError, Result};
 
-/// The budget is this part of the memory watermark, within the two bounds.
+/// The budget is the memory watermark divided by this, clamped to the two bounds below.
 const WATERMARK_PART: u64 = 4;
 const BYTES_MIN: u64 = 40 << 20;
 const BYTES_MAX: u64 = 512 << 20;
@@ -33,12 +33,13 @@ impl MemoryBudget {
         Self { free, total_bytes }
     }
 
-    /// The most that one request may need. Beyond the budget itself, it runs alone.
+    /// Returns the most memory that one request may use. A request that needs more than the budget
+    /// reserves all of it, and so runs alone.
     pub(crate) fn request_bytes_max(&self) -> usize {
         2 * self.total_bytes
     }
 
-    /// The bytes of messages after which a response takes no more of them.
+    /// Returns the size of messages after which no more are added to a response.
     pub(crate) fn message_bytes_max(&self) -> usize {
         self.total_bytes / 8
     }
@@ -52,7 +53,7 @@ impl MemoryBudget {
     }
 }
 
-/// One request's part of the budget; given back when the last clone is dropped.
+/// One request's share of the budget. It is freed when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Reservation {
     budget: MemoryBudget,
@@ -60,7 +61,7 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Makes it cover exactly so many bytes, if that is possible without waiting.
+    /// Resizes the reservation to `bytes` without waiting. Returns whether that was possible.
     pub(crate) fn try_resize(&self, bytes: usize) -> bool {
         let mut permit = self.permit.lock();
         let held = permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
@@ -84,7 +85,8 @@ impl Reservation {
         true
     }
 
-    /// Makes it cover so many bytes. It holds nothing while it waits, so waiters cannot deadlock.
+    /// Resizes the reservation to `bytes`, waiting if necessary. It holds no memory while it waits,
+    /// so waiters cannot deadlock.
     pub(crate) async fn resize(&self, bytes: usize) -> Result<()> {
         if self.try_resize(bytes) {
             return Ok(());
@@ -99,7 +101,7 @@ impl Reservation {
         Ok(())
     }
 
-    /// The refusal of a request that finds no memory.
+    /// Returns the error for a request that cannot get its memory.
     pub(crate) fn exhausted(&self) -> ApiError {
         ApiError::Unavailable(format!(
             "other requests are using the memory limit for HTTP requests ({} bytes); try again later",

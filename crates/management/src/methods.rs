@@ -1,7 +1,7 @@
-//! The methods of a resource and who answers each.
+//! Declares the HTTP methods of a resource and their handlers.
 //!
-//! All handlers are one type to axum, which compiles its routing anew for every type of handler: with one
-//! each it was two thirds of what this crate takes to build.
+//! Handlers are type-erased before axum sees them. axum instantiates its routing code for every
+//! handler type, and with one type per handler that took two thirds of this crate's build time.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -149,7 +149,7 @@ impl Methods {
     }
 }
 
-/// Answers `GET`, and `HEAD` without a body.
+/// Serves `GET`, and `HEAD` with the same response but no body.
 pub(crate) fn get<T>(handler: impl Handler<T, Api>) -> Methods {
     Methods::new().get(handler)
 }

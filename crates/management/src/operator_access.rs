@@ -43,7 +43,7 @@ impl OperatorAccess {
         self.path.as_deref()
     }
 
-    /// Compares in constant time.
+    /// Returns whether `key` is the operator key. The comparison takes constant time.
     pub(crate) fn accepts(&self, key: &[u8]) -> bool {
         self.key.lock().key.as_bytes().ct_eq(key).into()
     }

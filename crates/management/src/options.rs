@@ -1,4 +1,4 @@
-//! What the shell tells the HTTP side.
+//! The options that the `server` crate passes to the HTTP API.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,36 +6,37 @@ use std::time::Duration;
 
 use crate::reload::ReloadDoor;
 
-/// Who the node is, and what it is made of.
+/// The node's identity and the settings of its HTTP listeners.
 #[derive(Clone, Debug)]
 pub struct ManagementOptions {
     /// Name of the node.
     pub node: String,
-    /// The program.
+    /// The product name to report.
     pub product_name: String,
-    /// Its version.
+    /// The product version to report.
     pub product_version: String,
-    /// The level of RabbitMQ that is spoken.
+    /// The RabbitMQ version that the broker is compatible with.
     pub rabbitmq_version: String,
-    /// Where everything durable lies.
+    /// The data directory.
     pub data_dir: PathBuf,
     /// Configuration files that were read.
     pub config_files: Vec<PathBuf>,
-    /// SASL mechanisms on offer.
+    /// The enabled SASL mechanisms.
     pub auth_mechanisms: Vec<String>,
-    /// Settings in effect, for operators; secrets are masked already.
+    /// The effective settings, shown to operators. Secrets must already be masked.
     pub settings: serde_json::Value,
-    /// Connections that one HTTP listener serves at a time.
+    /// The maximum number of concurrent connections per HTTP listener.
     pub connections_max: usize,
-    /// How long the answer to a failed login waits, once an address has failed a few times.
+    /// How long the response to a failed login is delayed, once an address has failed several
+    /// times.
     pub login_failure_delay: Duration,
-    /// The cluster's name until an operator gives it another; the node's if unset.
+    /// The cluster name until an operator sets another. Defaults to the node name.
     pub cluster_name: Option<String>,
-    /// What stands before every path of the HTTP API; nothing if empty.
+    /// The prefix of every path of the HTTP API; empty for none.
     pub path_prefix: String,
-    /// Whether `/metrics` tells queues, channels and exchanges apart.
+    /// Whether `/metrics` reports each queue, channel and exchange separately.
     pub metrics_per_object: bool,
-    /// The way to whoever reads the operator's files.
+    /// The handle for reloading the configuration and policy files.
     pub reload: Option<ReloadDoor>,
     /// Other origins whose pages may use the API.
     pub cors: CorsOptions,
@@ -50,7 +51,7 @@ pub struct ManagementOptions {
 pub struct CorsOptions {
     /// Origins such as `https://example.org`; `*` allows every origin.
     pub allow_origins: Vec<String>,
-    /// How long a browser may cache the answer to a preflight request.
+    /// How long a browser may cache the response to a preflight request.
     pub max_age_s: Option<u64>,
 }
 
@@ -63,14 +64,15 @@ pub struct ConfigurationFinding {
     pub text: String,
 }
 
-/// The RabbitMQ release whose API this is.
+/// The RabbitMQ release whose HTTP API this crate implements.
 const RABBITMQ_VERSION: &str = "4.3.6";
 
-/// Connections of one HTTP listener; each costs a socket and some tens of KiB.
+/// The default connection limit per HTTP listener. Each connection costs a socket and some tens of
+/// KiB.
 const CONNECTIONS_MAX: usize = 1_024;
 
 impl ManagementOptions {
-    /// The defaults of a node of this name.
+    /// Returns the default options for a node with this name.
     pub fn new(node: impl Into<String>) -> Self {
         Self {
             node: node.into(),
@@ -94,11 +96,11 @@ impl ManagementOptions {
     }
 }
 
-/// A listener that is open, whoever serves it.
+/// An open listener of the node, for any protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerInfo {
     /// `amqp`, `amqp/ssl`, `clustering`, `http`, `https`, `http/prometheus`.
     pub protocol: &'static str,
-    /// Where.
+    /// The bound address.
     pub address: SocketAddr,
 }

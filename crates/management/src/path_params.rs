@@ -1,4 +1,4 @@
-//! Names out of a path, decoded; what cannot be decoded names nothing.
+//! Extracts percent-decoded path parameters. A parameter that cannot be decoded results in 404.
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;

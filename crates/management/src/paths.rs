@@ -1,4 +1,4 @@
-//! Paths as clients write them, and names inside of paths.
+//! Normalization of request paths, and the encoding of names in paths.
 
 use axum::extract::Request;
 use axum::http::Uri;
@@ -8,8 +8,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 /// The public name of the exchange whose name is empty.
 pub(crate) const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// Takes one slash off the end and gives empty segments the name that they stand for: the default
-/// exchange's.
+/// Removes one trailing slash, and replaces each empty segment with the name of the default
+/// exchange.
 // rabbitmq: an empty path segment and amq.default mean the same exchange
 pub(crate) async fn normalise(mut request: Request) -> Request {
     let path = request.uri().path();
@@ -55,7 +55,7 @@ fn with_path(uri: &Uri, path: &str) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-/// An exchange's name as it is, from its name in a path.
+/// Returns an exchange's real name, given its name in a path.
 pub(crate) fn exchange_name(in_path: &str) -> &str {
     match in_path {
         DEFAULT_EXCHANGE => "",
@@ -63,7 +63,7 @@ pub(crate) fn exchange_name(in_path: &str) -> &str {
     }
 }
 
-/// Encodes as forms do: a space is a plus.
+/// Percent-encodes text as HTML forms do, with `+` for a space.
 // rabbitmq: properties_key; a tilde separates its parts, so it is encoded too
 pub(crate) fn form_encoded(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC

@@ -10,7 +10,7 @@ use crate::peers::{Asked, Question};
 use crate::routes;
 use crate::state::{Api, WeakApi};
 
-/// Answers the other nodes.
+/// The handler that the broker calls for each query from another node.
 pub(crate) struct Teller(pub(crate) WeakApi);
 
 impl Informant for Teller {

@@ -1,8 +1,11 @@
-//! What the other nodes of the cluster have to add to an answer: each knows its own clients and its own
-//! machine only.
+//! Queries to the other nodes of the cluster.
 //!
-//! A node that takes too long, or runs the release before, is missing in the answer. Who may ask was found
-//! out by the node that was asked by the caller.
+//! Each node knows only its own clients and its own process, so a cluster-wide response combines
+//! rows from all nodes. A query and its response are JSON, and [`crate::peer_handler`] is the
+//! receiving side. The node that received the HTTP request has already authenticated the caller.
+//!
+//! A node that responds too slowly, or runs an earlier release that does not know the query, is
+//! left out of the result.
 
 mod consumer_filter;
 mod queue_operation;
@@ -19,29 +22,29 @@ use crate::state::Api;
 pub(crate) use consumer_filter::Which;
 pub(crate) use queue_operation::{Errand, Work};
 
-/// What a node can be asked.
+/// A query to another node. Variant and field names are part of the format between nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// The node itself.
+    /// The node's own entry in the node list.
     Node,
     Connections,
     Channels,
-    /// One channel as its page has it, by name.
+    /// The details of the channel with this name.
     Channel(String),
-    /// What the node knows of consumers.
+    /// What the node knows about the consumers of the selected queues.
     Consumers(Which),
-    /// Why the queue is as it is, of the node that decides in it.
+    /// The diagnosis of a queue. Sent to the queue's leader.
     Why {
         vhost: String,
         queue: String,
     },
-    /// Work on the messages of a queue, for the node that decides in it.
+    /// An operation on the messages of a queue. Sent to the queue's leader.
     Errand(Box<Errand>),
-    /// How many connections and channels there are.
+    /// The numbers of connections and channels.
     ClientTotals,
-    /// How many messages transient delayed exchanges hold on the node.
+    /// The number of messages waiting in each transient delayed exchange on the node.
     DelayedMessages,
-    /// Closes the connection of this name.
+    /// Closes the connection with this name.
     Close {
         name: String,
         reason: String,
@@ -51,13 +54,14 @@ pub(crate) enum Question {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Asked {
     pub(crate) question: Question,
-    /// Whose connections are meant, if not everybody's.
+    /// Limits the response to this user's connections; `None` means all users.
     pub(crate) user: Option<String>,
-    /// How the caller wants to see things.
+    /// The query string of the HTTP request, which controls how rows are rendered.
     pub(crate) query: ListQuery,
 }
 
-/// The answers of all other nodes together; of one user's connections, or of all.
+/// Queries all other nodes and concatenates their rows. `user` limits them to one user's
+/// connections.
 pub(crate) async fn ask_all(
     api: &Api,
     question: Question,
@@ -71,7 +75,7 @@ pub(crate) async fn ask_all(
     answers.iter().flat_map(|answer| rows(answer)).collect()
 }
 
-/// The answer of the other node of this name; empty when it does not answer.
+/// Queries the node with this name. Returns no rows if it is unknown or does not respond.
 pub(crate) async fn ask(
     api: &Api,
     node: &str,
@@ -84,7 +88,7 @@ pub(crate) async fn ask(
     }
 }
 
-/// The answer of one other node; empty when it does not answer.
+/// Queries the node with this number. Returns no rows if it does not respond.
 pub(crate) async fn ask_number(
     api: &Api,
     node: u64,
@@ -96,7 +100,7 @@ pub(crate) async fn ask_number(
     answer.map_or_else(Vec::new, |answer| rows(&answer))
 }
 
-/// The same for what takes its time.
+/// Like [`query_node`], with a custom timeout for slow operations.
 pub(crate) async fn ask_within(
     api: &Api,
     node: u64,
@@ -117,7 +121,7 @@ fn asked(question: Question, user: Option<&str>, query: &ListQuery) -> Bytes {
         user: user.map(str::to_owned),
         query: query.clone(),
     };
-    // Texts alone can always be written.
+    // These types always serialize successfully.
     serde_json::to_vec(&asked).unwrap_or_default().into()
 }
 

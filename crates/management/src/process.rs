@@ -1,8 +1,8 @@
-//! What the operating system says of this process. Where it does not say, figures are 0.
+//! The resource usage of this process. Usage that the operating system does not report is 0.
 
 use std::path::Path;
 
-/// The process at one moment.
+/// A snapshot of the process's resource usage and limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Process {
     pub(crate) resident_bytes: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Asks the system; the data directory tells which disk.
+    /// Reads the current values. Free space is that of the file system that contains `data_dir`.
     pub(crate) fn look(data_dir: &Path) -> Self {
         Self {
             resident_bytes: platform::resident_bytes().unwrap_or_default(),

@@ -1,7 +1,7 @@
-//! Metrics as Prometheus reads them, under RabbitMQ's names so that its dashboards show data.
+//! The metrics listener: Prometheus metrics, and the liveness and readiness probes.
 //!
-//! Every answer is written from one look at the broker. Families and labels are RabbitMQ's; what
-//! only this broker has begins with `sluicemq_`.
+//! Each scrape reads the broker's current state. Metric families and labels are RabbitMQ's, so that
+//! its dashboards work unchanged. Metrics that only this broker has begin with `sluicemq_`.
 
 mod channels;
 mod exchanges;
@@ -35,7 +35,8 @@ use crate::state::Api;
 use exposition::Exposition;
 use scope::{Grouping, Scope};
 
-/// The metrics listener: no login unless the configuration asks for one.
+/// Returns the routes of the metrics listener. They need no login unless the configuration requires
+/// one.
 pub(crate) fn paths(state: Api) -> Router {
     let mut metrics = Router::new()
         .route("/metrics", scraped(get(asked)))
@@ -53,12 +54,12 @@ pub(crate) fn paths(state: Api) -> Router {
         .with_state(state)
 }
 
-// rabbitmq: HEAD is answered without looking
+// rabbitmq: HEAD is answered without collecting metrics
 fn scraped(methods: Methods) -> MethodRouter<Api> {
     methods.head(async || StatusCode::NO_CONTENT).into_router()
 }
 
-/// A look costs a lock a queue: not on a thread that serves connections.
+/// Builds a scrape response on the blocking pool, because collecting takes one lock per queue.
 async fn written(
     api: Api,
     endpoint: &'static str,
@@ -129,8 +130,8 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
 /// Writes some metrics of the objects of a scope.
 type Write = fn(&Api, &Scope, &mut Exposition);
 
-/// What is written for the families that are asked for. What several of them have in common is written
-/// once, and families that nobody knows are passed over.
+/// Maps the `family` parameters of `/metrics/detailed` to the functions that write them. Metrics
+/// that several requested families share are written once, and unknown families are ignored.
 // rabbitmq: GET /metrics/detailed
 const PARTS: &[(&[&str], Write)] = &[
     (&["queue_coarse_metrics"], queues::write_coarse),
@@ -205,12 +206,13 @@ async fn memory_breakdown(State(api): State<Api>) -> Result<Response> {
     .await
 }
 
-/// The process answers.
+/// The liveness probe. It succeeds whenever the process responds.
 async fn live() -> &'static str {
     "ok\n"
 }
 
-/// The broker serves clients, and a rolling update may go on to the next node.
+/// The readiness probe. It succeeds when the broker serves clients and a rolling update may proceed
+/// to the next node.
 async fn ready(State(api): State<Api>) -> Response {
     let serves = api
         .listeners()

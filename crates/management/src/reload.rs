@@ -1,6 +1,7 @@
-//! The way to whoever reads the operator's files, and what became of them.
+//! The channel through which the HTTP API requests a reload of the configuration and policy files.
 //!
-//! The shell owns the files and does the work; here is only asked for it and told of it.
+//! The `server` crate owns the files and performs the reload. It receives requests and publishes
+//! the result through [`ReloadRequests`]. The API uses the matching [`ReloadHandle`].
 
 use std::sync::Arc;
 
@@ -8,24 +9,24 @@ use management_api::ReloadStatus;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-/// Requests that may wait; more are answered with what is known.
+/// The maximum number of queued requests. Further requests get the current status immediately.
 const REQUESTS_MAX: usize = 16;
 
-/// Asks for a reload and knows what became of the last one. Cheap to clone.
+/// Requests reloads and reads the result of the last one. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ReloadDoor {
     requests: mpsc::Sender<oneshot::Sender<()>>,
     status: Arc<Mutex<ReloadStatus>>,
 }
 
-/// The other end: what is asked for, and where it is told what became of it.
+/// The receiving end of a [`ReloadHandle`]: yields reload requests and publishes the status.
 #[derive(Debug)]
 pub struct ReloadRequests {
     requests: mpsc::Receiver<oneshot::Sender<()>>,
     status: Arc<Mutex<ReloadStatus>>,
 }
 
-/// Both ends.
+/// Creates both ends of the reload channel.
 pub fn reload_door() -> (ReloadDoor, ReloadRequests) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let status = Arc::<Mutex<ReloadStatus>>::default();
@@ -37,16 +38,16 @@ pub fn reload_door() -> (ReloadDoor, ReloadRequests) {
 }
 
 impl ReloadDoor {
-    /// What became of the files.
+    /// Returns the result of the most recent load.
     pub fn status(&self) -> ReloadStatus {
         self.status.lock().clone()
     }
 
-    /// Has the files read again and tells what became of them.
+    /// Requests a reload, waits for it and returns the result.
     pub(crate) async fn reload(&self) -> ReloadStatus {
         let (done, waiting) = oneshot::channel();
         if self.requests.try_send(done).is_ok() {
-            // Whoever should answer may be gone: the broker stops.
+            // The sender is dropped without a reply if the broker is stopping.
             let _ = waiting.await;
         }
         self.status()
@@ -54,8 +55,8 @@ impl ReloadDoor {
 }
 
 impl ReloadRequests {
-    /// The next request; for ever if none comes. Whoever asked is told when the sender is used or
-    /// dropped. Cancelling the wait loses nothing.
+    /// Waits for the next request, forever if none can come. The requester is notified when the
+    /// returned sender is used or dropped. This method is cancel safe.
     pub async fn next(&mut self) -> oneshot::Sender<()> {
         match self.requests.recv().await {
             Some(request) => request,
@@ -63,7 +64,7 @@ impl ReloadRequests {
         }
     }
 
-    /// Changes what is told.
+    /// Updates the status that the API reports.
     pub fn tell(&self, change: impl FnOnce(&mut ReloadStatus)) {
         change(&mut self.status.lock());
     }

@@ -1,4 +1,4 @@
-//! From what the broker keeps to the shapes of the API.
+//! Converts the broker's records and views to the JSON types of `management-api`.
 
 mod client;
 mod disk;
@@ -29,19 +29,18 @@ use broker_core::{ExchangeName, UserName, VhostName};
 use serde::Serialize;
 use serde_json::Value;
 
-/// A shape as JSON.
+/// Converts an API type to a JSON value.
 pub(crate) fn json(shape: &impl Serialize) -> Value {
-    // Shapes have string keys and no failing parts, so they can always be written.
+    // API types have string keys and infallible fields, so serialization cannot fail.
     serde_json::to_value(shape).unwrap_or_default()
 }
 
-/// A value of the rules as JSON.
+/// Converts a `broker-core` value to JSON.
 pub(crate) fn term(term: &Term) -> Value {
     json(term)
 }
 
-/// A table of arguments as JSON.
-/// A table as JSON, down to its innermost values.
+/// Converts an AMQP field table to JSON, including nested values.
 pub(crate) fn table(table: &amqp::Table) -> Value {
     let fields = table.iter().map(|(key, value)| {
         let key = String::from_utf8_lossy(key.as_bytes()).into_owned();
@@ -50,7 +49,7 @@ pub(crate) fn table(table: &amqp::Table) -> Value {
     Value::Object(fields.collect())
 }
 
-// rabbitmq: management shows octets that are no text as base64, and says so
+// rabbitmq: management shows bytes that are not UTF-8 as base64, with a prefix that says so
 fn field(value: &amqp::Value) -> Value {
     match value {
         amqp::Value::Table(inner) => table(inner),
@@ -62,7 +61,8 @@ fn field(value: &amqp::Value) -> Value {
     }
 }
 
-/// Bytes as they are if they are UTF-8, and otherwise as base64 behind a note that says so.
+/// Returns the bytes unchanged if they are UTF-8, and otherwise as base64 with an explanatory
+/// prefix.
 pub(crate) fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),

@@ -1,4 +1,5 @@
-//! Reads a request body when its handler asks for it, within the route's limit and the memory budget.
+//! Reads a request body when its handler asks for it, within the route's limit and the memory
+//! budget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,20 +23,22 @@ use crate::state::Api;
 pub(crate) const LOGIN_BYTES_MAX: usize = 8 << 10;
 /// The limit of most routes.
 pub(crate) const USUAL_BYTES_MAX: usize = 1 << 20;
-/// The limit of a published message (16 MiB as base64), of definitions, policies and parameters, and
-/// of bulk deletions.
+/// The limit of a published message (16 MiB as base64), of definitions, policies and parameters,
+/// and of bulk deletions.
 pub(crate) const LARGE_BYTES_MAX: usize = 24 << 20;
 
 /// A body must arrive within this time, plus one second for each [`BYTES_PER_SECOND_MIN`] so far.
 const TIME_MAX: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND_MIN: f64 = 64.0 * 1024.0;
-/// The raw bytes, the parsed strings, and what the handler makes of them.
+/// The number of copies of a body in memory: the raw bytes, the parsed strings, and what the
+/// handler builds from them.
 const COPIES: usize = 3;
 /// A body of unknown length reserves memory for the route's limit only once it exceeds this size.
 /// Some clients send even the smallest bodies in chunks, and those must not wait for that memory.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
-/// A body that no handler has read is discarded up to this size. A connection cannot continue
-/// behind an unread body, and clients that send credentials only when challenged send it twice.
+/// A body that no handler has read is discarded up to this size. A connection cannot be reused
+/// after an unread body, and clients that send credentials only when challenged send the body
+/// twice.
 const DISCARDED_BYTES_MAX: u64 = 64 << 10;
 
 /// A request's body, not read yet.
@@ -108,7 +111,7 @@ impl RequestBody {
     }
 }
 
-/// Reads a body without keeping it. A client that is still sending would otherwise miss the response.
+/// Reads and discards a body. A client that is still sending would otherwise miss the response.
 async fn discard(body: Body) {
     let mut chunks = body.into_data_stream();
     let all = async { while let Some(Ok(_)) = chunks.next().await {} };

@@ -1,4 +1,7 @@
-//! The table of paths, and what all answers have in common.
+//! The route table of the HTTP API, and the middleware that applies to every request.
+//!
+//! Each submodule serves one kind of resource and declares its routes in a `paths` function. The
+//! same [`RouteTable`] produces both the router and the OpenAPI document.
 
 mod backup;
 mod bindings;
@@ -44,7 +47,7 @@ use crate::state::Api;
 /// The `allow` header of a path that does not exist.
 const ALLOW_NOT_FOUND: &str = "HEAD, GET, OPTIONS";
 
-/// All resources of the API.
+/// Returns all routes of the API.
 fn all() -> Paths {
     Paths::new()
         .merge(overview::paths())
@@ -76,7 +79,7 @@ fn all() -> Paths {
         .merge(openapi::paths())
 }
 
-/// The HTTP API.
+/// Returns the router of the management listener: the API and the web UI.
 pub(crate) fn api(state: Api) -> Router {
     let prefix = state.options().path_prefix.trim_matches('/').to_owned();
     let served = Router::new()
@@ -104,7 +107,7 @@ pub(crate) fn api(state: Api) -> Router {
         .with_state(state)
 }
 
-/// Resources with their paths: served, and listed for those who describe the API.
+/// A set of routes: the router that serves them, and their descriptions for the OpenAPI document.
 pub(crate) struct Paths {
     router: Router<Api>,
     /// Paths below `/api` with their operations.
@@ -137,7 +140,7 @@ impl Paths {
         self
     }
 
-    /// Declares that responses of these paths can hold credentials, so they are not compressed.
+    /// Declares that responses of these routes can contain credentials, so they are not compressed.
     fn holding_secrets(mut self) -> Self {
         let exempt = middleware::map_response(crate::compression::exempt);
         self.router = self.router.route_layer(exempt);
@@ -169,7 +172,7 @@ async fn never_cached(mut response: Response) -> Response {
     response
 }
 
-/// 201 when the change made something that did not exist, else 204.
+/// Returns 201 if the change created an object, and otherwise 204.
 fn put_answer(outcome: &Outcome) -> StatusCode {
     if outcome.created() {
         StatusCode::CREATED
@@ -178,7 +181,7 @@ fn put_answer(outcome: &Outcome) -> StatusCode {
     }
 }
 
-/// 204 when the change removed something.
+/// Returns 204 if the change removed something, and otherwise a 404 error.
 fn delete_answer(outcome: &Outcome) -> Result<StatusCode, ApiError> {
     if outcome.is_empty() {
         Err(ApiError::ObjectNotFound)

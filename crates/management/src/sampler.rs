@@ -5,14 +5,14 @@ use tokio::time::MissedTickBehavior;
 use crate::state::WeakApi;
 use crate::statistics::{INTERVAL, sample};
 
-/// Samples for as long as somebody holds the API.
+/// Takes samples until the API state is dropped.
 pub(crate) async fn run(api: WeakApi) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(api) = api.upgrade() else { return };
-        // A pass over many queues takes milliseconds: not on a thread that serves connections.
+        // A pass over many queues takes milliseconds, so it runs on the blocking pool.
         let pass = tokio::task::spawn_blocking(move || {
             sample(api.broker(), &api.options().data_dir, api.statistics())
         });

@@ -1,4 +1,5 @@
-//! The HTTP listeners: bound, bounded and served until told to stop.
+//! The crate's entry points: [`Management`] binds the HTTP listeners, and [`HttpServer`] serves one
+//! of them until shutdown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use crate::sampler;
 use crate::startup;
 use crate::state::Api;
 
-/// The HTTP side of a broker. Cheap to clone.
+/// The HTTP API and metrics of a broker. Cheap to clone.
 #[derive(Clone)]
 pub struct Management {
     api: Api,
@@ -27,7 +28,7 @@ pub struct Management {
 }
 
 impl Management {
-    /// Over a running broker; nothing is served yet.
+    /// Creates the API for a running broker. No listener is bound yet.
     pub fn new(broker: Broker, authenticator: Authenticator, options: ManagementOptions) -> Self {
         let api = Api::new(broker, authenticator, options);
         let handler = Teller(api.downgrade());
@@ -45,18 +46,18 @@ impl Management {
         });
     }
 
-    /// Listens for the HTTP API. Must be called within a tokio runtime.
+    /// Binds a listener for the HTTP API. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// The address is taken, not allowed or not there.
+    /// The address is in use, not permitted or not available.
     pub fn bind_api(&self, address: SocketAddr) -> io::Result<HttpServer> {
         self.bind_routes(address, None)
     }
 
-    /// As [`Management::bind_api`], over TLS.
+    /// Like [`Management::bind_api`], with TLS.
     ///
     /// # Errors
-    /// The address is taken, not allowed or not there.
+    /// The address is in use, not permitted or not available.
     pub fn bind_api_tls(&self, address: SocketAddr, tls: TlsAcceptor) -> io::Result<HttpServer> {
         self.bind_routes(address, Some(tls))
     }
@@ -69,11 +70,10 @@ impl Management {
         Ok(server)
     }
 
-    /// Listens for scrapers of metrics and for health probes. Must be called within a tokio
-    /// runtime.
+    /// Binds a listener for metrics and health probes. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// The address is taken, not allowed or not there.
+    /// The address is in use, not permitted or not available.
     pub fn bind_metrics(&self, address: SocketAddr) -> io::Result<HttpServer> {
         self.start_sampling();
         self.bind(address, prometheus::paths(self.api.clone()), None)
@@ -88,12 +88,13 @@ impl Management {
         HttpServer::bind(address, router, tls, self.api.options().connections_max)
     }
 
-    /// Certificates that a health check is to look at.
+    /// Sets the certificates that the certificate expiration health check examines.
     pub fn watch_certificates(&self, tls: TlsAcceptor) {
         self.api.watch_certificates(tls);
     }
 
-    /// Tells which listeners are open, for overview and health checks; once, when all are.
+    /// Registers the node's listeners, for the overview and the health checks. Call once, after all
+    /// of them are bound.
     pub fn announce(&self, listeners: Vec<ListenerInfo>) {
         self.api.announce(listeners);
     }
@@ -107,32 +108,32 @@ pub struct HttpServer {
     connections_max: usize,
 }
 
-/// Connections of probes while a node starts.
+/// The connection limit of the temporary listeners that run while the node starts.
 const PROBES_MAX: usize = 16;
 
 impl HttpServer {
-    /// Listens where metrics will be served, for probes that come before there is a broker. Must be called
-    /// within a tokio runtime.
+    /// Binds a temporary listener on the metrics address, for probes that arrive before the broker
+    /// is open. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// The address is taken, not allowed or not there.
+    /// The address is in use, not permitted or not available.
     pub fn bind_while_starting(address: SocketAddr) -> io::Result<Self> {
         Self::bind_probes_of(address, Startup::default())
     }
 
-    /// As [`HttpServer::bind_while_starting`], reporting what `startup` describes.
+    /// Like [`HttpServer::bind_while_starting`], and reports the progress in `startup`.
     ///
     /// # Errors
-    /// The address is taken, not allowed or not there.
+    /// The address is in use, not permitted or not available.
     pub fn bind_probes_of(address: SocketAddr, startup: Startup) -> io::Result<Self> {
         Self::bind(address, startup::probe_routes(startup), None, PROBES_MAX)
     }
 
-    /// Listens where the API will be served, and answers 503 with what `startup` describes. Must be
-    /// called within a tokio runtime.
+    /// Binds a temporary listener on the API address, which responds with 503 and the progress in
+    /// `startup`. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// The address is taken, not allowed or not there.
+    /// The address is in use, not permitted or not available.
     pub fn bind_api_of(
         address: SocketAddr,
         startup: Startup,
@@ -157,10 +158,10 @@ impl HttpServer {
         })
     }
 
-    /// Where it listens.
+    /// Returns the bound address.
     ///
     /// # Errors
-    /// The system does not say.
+    /// The operating system cannot report the address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
@@ -168,9 +169,9 @@ impl HttpServer {
     /// Serves until `shutdown` is cancelled, then gives requests in progress one second to finish.
     ///
     /// # Errors
-    /// The listener broke.
+    /// Currently never fails: errors while accepting are retried.
     pub async fn serve(self, shutdown: CancellationToken) -> io::Result<()> {
-        // Responses that last for ever end with the listener.
+        // Endless responses, such as event streams, use this token to end with the listener.
         let router = self.router.layer(axum::Extension(shutdown.clone()));
         connections::serve(
             self.listener,

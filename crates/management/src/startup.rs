@@ -1,14 +1,16 @@
-//! What the HTTP listeners answer before there is a broker.
+//! The responses of the HTTP listeners while the broker is still starting.
 //!
-//! A liveness probe must not end a node that recovers or waits for its cluster, and an operator
-//! should learn what it waits for. The users are not known yet, so nothing here needs a login.
+//! A liveness probe must not kill a node that is recovering or waiting for its cluster, and an
+//! operator should be able to see what it is waiting for. Users are not loaded yet, so these routes
+//! need no login.
 
 use axum::http::StatusCode;
 use axum::{Json, Router, routing};
 use broker::Startup;
 use serde_json::json;
 
-/// The metrics listener: alive, and 503 with the reason for everything else.
+/// Returns the routes of the metrics listener: liveness succeeds, and everything else gets 503 with
+/// the reason.
 pub(crate) fn probe_routes(startup: Startup) -> Router {
     let not_ready = async move || (StatusCode::SERVICE_UNAVAILABLE, startup.describe() + "\n");
     Router::new()
@@ -16,7 +18,8 @@ pub(crate) fn probe_routes(startup: Startup) -> Router {
         .fallback(not_ready)
 }
 
-/// The API listener: 503 with a body that is both an API error and a failed health check.
+/// Returns the routes of the API listener: always 503, with a body that is both an API error and a
+/// failed health check.
 pub(crate) fn api_routes(startup: Startup) -> Router {
     Router::new().fallback(async move || {
         let body = json!({"error": "starting", "status": "failed", "reason": startup.describe()});

@@ -1,4 +1,4 @@
-//! What every handler shares.
+//! The state that all request handlers share.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ use crate::time::now_ms;
 
 const CONCURRENT_GETS_MAX: usize = 4;
 
-/// The state of the HTTP side. Cheap to clone.
+/// A handle to the shared state. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Api(Arc<Inner>);
 
@@ -32,7 +32,7 @@ struct Inner {
     authenticator: Authenticator,
     options: ManagementOptions,
     listeners: OnceLock<Vec<ListenerInfo>>,
-    /// What the listeners over TLS show.
+    /// The certificates of the TLS listeners.
     certificates: OnceLock<TlsAcceptor>,
     auth_attempts: Attempts,
     failure_brake: Mutex<FailureBrake>,
@@ -44,7 +44,7 @@ struct Inner {
     gets: Semaphore,
 }
 
-/// The state without keeping it alive.
+/// A weak handle to the shared state.
 pub(crate) struct WeakApi(Weak<Inner>);
 
 impl WeakApi {
@@ -96,12 +96,14 @@ impl Api {
         &self.0.memory
     }
 
-    /// Event streams never end by themselves, so they may take only half of the connections.
+    /// Returns the permits for event streams. Streams never end by themselves, so they may use only
+    /// half of the connections.
     pub(crate) fn event_streams(&self) -> &Arc<Semaphore> {
         &self.0.event_streams
     }
 
-    /// A get learns the size of a message only by reading it, so few may run at a time.
+    /// Returns the permits for get requests. A get learns a message's size only by reading it, so
+    /// only a few may run at a time.
     pub(crate) fn gets(&self) -> &Semaphore {
         &self.0.gets
     }
@@ -118,14 +120,14 @@ impl Api {
         &self.0.options.node
     }
 
-    /// The name of a node of the cluster.
+    /// Returns the name of the cluster node with this number.
     pub(crate) fn node_name(&self, number: u64) -> String {
         let mut nodes = self.broker().cluster_nodes().into_iter();
         let node = nodes.find(|node| node.node == number);
         node.map_or_else(|| format!("node {number}"), |node| node.name)
     }
 
-    /// The number of a node of the cluster.
+    /// Returns the number of the cluster node with this name.
     pub(crate) fn node_number(&self, name: &str) -> Option<u64> {
         let mut nodes = self.broker().cluster_nodes().into_iter();
         let node = nodes.find(|node| node.name == name);
@@ -136,23 +138,23 @@ impl Api {
         &self.0.statistics
     }
 
-    /// When a certificate of ours runs out, in seconds since the epoch.
+    /// Returns when the node's TLS certificate expires, in seconds since the epoch.
     pub(crate) fn certificate_expires_at_s(&self) -> Option<u64> {
         self.0.certificates.get()?.expires_at_s()
     }
 
     pub(crate) fn watch_certificates(&self, tls: TlsAcceptor) {
-        // There is one for all listeners.
+        // One acceptor stands for all listeners, so later calls are ignored.
         let _ = self.0.certificates.set(tls);
     }
 
-    /// How long the answer to a failed login from this address shall wait.
+    /// Records a failed login from this address, and returns how long to delay the response.
     pub(crate) fn after_failure(&self, address: IpAddr) -> Duration {
         let delay = self.0.options.login_failure_delay;
         self.0.failure_brake.lock().failed(address, now_ms(), delay)
     }
 
-    /// Logins over HTTP.
+    /// Returns the counters of HTTP logins.
     pub(crate) fn auth_attempts(&self) -> &Attempts {
         &self.0.auth_attempts
     }
@@ -175,12 +177,13 @@ impl Api {
         now_ms().saturating_sub(self.0.started_at_ms)
     }
 
-    /// Puts a change through the broker's one door.
+    /// Applies a metadata change through the broker, and converts a refusal to an API error.
     pub(crate) async fn apply(&self, change: MetadataChange) -> Result<Outcome> {
         Ok(self.broker().apply(&change).await?)
     }
 
-    /// The cluster's name: an operator's word over HTTP, that of the settings, else the node's name.
+    /// Returns the cluster name: the one set through the API, or else the configured one, or else
+    /// the node name.
     pub(crate) fn cluster_name(&self) -> String {
         let metadata = self.broker().metadata();
         let stored = metadata
@@ -217,7 +220,7 @@ impl Attempts {
         self.failed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Let in, and refused.
+    /// Returns the numbers of successful and failed logins.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (
             self.succeeded.load(Ordering::Relaxed),

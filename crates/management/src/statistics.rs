@@ -1,7 +1,11 @@
-//! Counters over time: sampled every five seconds, kept for a minute.
+//! Samples of the broker's counters, from which the API computes rates and short histories.
 //!
-//! The counters belong to their objects in the broker; here is only what they were. A queue that
-//! nothing happens to costs one row, with its last values unless all are zero; one that is active a minute of samples.
+//! The counters themselves belong to the broker's objects. Every five seconds, a *pass*
+//! ([`sample`]) reads all of them and appends one sample to each object's [`Series`], which covers
+//! one minute.
+//!
+//! Only objects that changed within the last minute have a series. An idle queue costs one row with
+//! its last values, or without values if they are all zero.
 
 mod ages;
 mod collect;
@@ -22,38 +26,40 @@ pub(crate) use series::{History, Series};
 
 /// Time between samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// Samples kept of each counter: a minute and the one before it.
+/// The number of samples per series: one minute of intervals, plus the sample that starts the
+/// first.
 const SAMPLES: usize = 13;
-/// Queues, channels and exchanges of each kind whose samples are kept; what is active beyond shows
-/// no rates. One series is about a kilobyte.
+/// The maximum number of series for each kind of object. Further active objects show no rates. One
+/// series takes about a kilobyte.
 const ACTIVE_MAX: usize = 20_000;
 
-/// Counters of messages: the order of [`TrafficCounts`], then messages, ready and unacknowledged.
+/// Message counters in the order of [`traffic_values`], ending with the total, ready and unacked
+/// message counts.
 pub(crate) type TrafficSeries = Series<14>;
 pub(crate) type ExchangeSeries = Series<2>;
-/// Octets read and written.
+/// Bytes received and sent.
 pub(crate) type ConnectionSeries = Series<2>;
 pub(crate) type ChurnSeries = Series<7>;
 /// Memory, free disk, open files and threads.
 pub(crate) type ProcessSeries = Series<4>;
 
-/// Where octets stand in a [`ConnectionSeries`].
+/// Indexes into a [`ConnectionSeries`].
 pub(crate) const RECEIVED: usize = 0;
 pub(crate) const SENT: usize = 1;
-/// Where the counters of what passes through a queue stand in a [`TrafficSeries`].
+/// The index of publishes in a [`TrafficSeries`].
 pub(crate) const PUBLISHED: usize = 0;
-/// Delivered, with and without acknowledgement.
+/// The indexes of deliveries to consumers, with manual and with automatic acknowledgement.
 pub(crate) const DELIVERED: [usize; 2] = [4, 5];
-/// Got, with and without acknowledgement.
+/// The indexes of `basic.get` deliveries, with manual and with automatic acknowledgement.
 pub(crate) const TAKEN: [usize; 2] = [6, 7];
-/// Acknowledged.
+/// The index of acknowledgements.
 pub(crate) const ACKED: usize = 9;
-/// Where messages, ready and unacknowledged stand in a [`TrafficSeries`].
+/// The indexes of the total, ready and unacked message counts.
 pub(crate) const MESSAGES: usize = 11;
 pub(crate) const READY: usize = 12;
 pub(crate) const UNACKED: usize = 13;
 
-/// All samples.
+/// The samples of all objects.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
     queues: Table<QueueId, 14>,
@@ -114,7 +120,7 @@ impl Statistics {
         &self.process
     }
 
-    /// How long messages have been in their queues.
+    /// Returns the data from which message ages are estimated.
     pub(crate) fn ages(&self) -> &Ages {
         &self.ages
     }
@@ -134,28 +140,29 @@ impl Statistics {
         self.generations = generations;
     }
 
-    /// Forgets the past.
+    /// Discards all samples.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 }
 
-/// Series by object.
+/// The series of all objects of one kind.
 #[derive(Debug)]
 struct Table<K, const N: usize> {
     rows: HashMap<K, Row<N>>,
     active: usize,
-    /// Counts the passes; a row that a pass did not see is of an object that is gone.
+    /// The number of the current pass. A row that a pass did not update belongs to a deleted
+    /// object.
     pass: u32,
 }
 
 #[derive(Debug)]
 struct Row<const N: usize> {
-    /// None while all values are zero, as they stay for most queues that nobody uses.
+    /// `None` while all values are zero, which is permanent for most unused queues.
     values: Option<Box<Values<N>>>,
     changed_at_ms: u64,
     pass: u32,
-    /// Samples without a change at the end of the series.
+    /// The number of consecutive samples without a change, up to the latest.
     still: u32,
 }
 
@@ -196,14 +203,15 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
         self.pass += 1;
     }
 
-    /// Since when nothing has changed; `None` if something did in the last interval.
+    /// Returns when the values last changed; `None` if they changed in the last interval.
     fn idle_since_ms(&self, key: &K) -> Option<u64> {
         let row = self.rows.get(key)?;
         (row.still > 0).then_some(row.changed_at_ms)
     }
 
-    /// Takes a sample. What comes after the first pass began at zero; what was there before has a
-    /// past that nobody sampled.
+    /// Records a sample. An object that appears after the first pass is assumed to have started at
+    /// zero. An object found by the first pass has an unknown history, so its values are the
+    /// baseline.
     fn sample(&mut self, key: K, at_ms: u64, values: [u64; N]) {
         let Self { rows, active, pass } = self;
         let is_zero = values == [0; N];
@@ -244,7 +252,7 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
         series.push(at_ms, values);
     }
 
-    /// Forgets what the pass did not see.
+    /// Removes the rows that this pass did not update.
     fn end(&mut self) {
         let pass = self.pass;
         self.retain(|_, row| row.pass == pass);

@@ -1,4 +1,4 @@
-//! The clock, and times as RabbitMQ writes them.
+//! The wall clock, and timestamps in RabbitMQ's format.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 const CYCLE_YEARS: u64 = 400;
 const CYCLE_MS: u64 = 146_097 * 86_400_000;
 
-/// Milliseconds since the epoch.
+/// Returns the current time in milliseconds since the epoch.
 pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -16,7 +16,7 @@ pub(crate) fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// ISO 8601 with milliseconds, in UTC.
+/// Formats a time as ISO 8601 with milliseconds, in UTC.
 pub(crate) fn iso8601(at_ms: u64) -> String {
     // The library ends at the year 9999, so whole cycles are counted separately.
     let time = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(at_ms % CYCLE_MS);

@@ -12,7 +12,7 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) struct WriteTimeout<S> {
     stream: S,
-    /// Runs while a write is pending.
+    /// The timer that runs while a write is pending.
     stall: Option<Pin<Box<Sleep>>>,
 }
 
@@ -70,7 +70,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.stream).poll_flush(context) {
-            // A flush with nothing to do is no progress of a pending write.
+            // Do not reset the timer: a flush with nothing to do does not advance a pending write.
             Poll::Ready(flushed) => Poll::Ready(flushed),
             Poll::Pending => self.watched(context, Poll::Pending),
         }

@@ -1,4 +1,4 @@
-//! Selects the queues whose consumers a node is asked for.
+//! Selects the queues whose consumers a node is queried for.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::Api;
 
-/// Of which queues.
+/// Selects queues by vhost and name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Which {
-    /// All vhosts without one.
+    /// `None` selects all vhosts.
     pub(crate) vhost: Option<String>,
-    /// All queues without one.
+    /// `None` selects all queues.
     pub(crate) queue: Option<String>,
 }
 

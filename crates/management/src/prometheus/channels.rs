@@ -1,5 +1,7 @@
-//! Channels and connections. What passed through a channel is shown by the queue that it came from, or by the exchange
-//! that it went to; added up when all channels are.
+//! Metrics of channels and connections.
+//!
+//! Per-object metrics break a channel's traffic down by the queue that it came from or the exchange
+//! that it went to. Aggregated metrics sum it over all channels.
 
 use std::collections::HashMap;
 
@@ -11,7 +13,7 @@ use super::exposition::{Exposition, Labels};
 use super::scope::{Labelled, Scope};
 use crate::state::Api;
 
-/// A channel at one moment.
+/// A snapshot of a channel's gauges.
 struct Channel {
     name: String,
     consumers: u64,
@@ -28,7 +30,7 @@ impl Labelled for Channel {
     }
 }
 
-/// What a channel did with one queue or exchange, or with all.
+/// A channel's traffic with one queue or one exchange, or in total.
 struct Dealings {
     labels: Vec<(&'static str, String)>,
     traffic: TrafficCounts,
@@ -80,7 +82,7 @@ impl Dealings {
     }
 }
 
-/// Names of the queues that are asked for.
+/// The names of the queues in a request's scope, by id.
 pub(super) struct QueueNames(HashMap<QueueId, String>);
 
 impl QueueNames {
@@ -98,13 +100,13 @@ impl QueueNames {
         )
     }
 
-    /// Nothing for a queue that is gone, or not asked for.
+    /// Returns `None` for a queue that is deleted or out of scope.
     pub(super) fn of(&self, queue: QueueId) -> Option<&str> {
         self.0.get(&queue).map(String::as_str)
     }
 }
 
-/// A connection at one moment.
+/// A snapshot of a connection's metrics.
 struct Connection {
     name: String,
     channels: u64,
@@ -166,13 +168,14 @@ pub(super) fn write_publishing(api: &Api, scope: &Scope, out: &mut Exposition) {
     publishing(&channels(api, scope), scope, out);
 }
 
-/// By queue.
+/// Writes each channel's delivery counters, by queue.
 pub(super) fn write_taking(api: &Api, scope: &Scope, out: &mut Exposition) {
     let names = QueueNames::in_scope(api, scope);
     taking(&channels(api, scope), &names, scope, out);
 }
 
-/// What went from each channel through each exchange to each queue. The sum is the queues' business.
+/// Writes the messages routed from each channel through each exchange to each queue. The `queues`
+/// module writes the aggregated form.
 pub(super) fn write_ways(api: &Api, scope: &Scope, out: &mut Exposition) {
     let names = QueueNames::in_scope(api, scope);
     ways(&channels(api, scope), &names, scope, out);
@@ -390,7 +393,7 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
         &connections,
         |c| c.pending_octets,
     );
-    // A sum must not shrink when a connection goes.
+    // Use the node's totals, so that the sum does not decrease when a connection closes.
     let closed = scope.is_sum().then(|| api.broker().octets());
     let all = closed.map(|octets| {
         vec![Connection {

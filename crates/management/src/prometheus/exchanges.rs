@@ -1,4 +1,4 @@
-//! Exchanges: what came in, what became of it, and the queues that it went to.
+//! Metrics of exchanges: publishes, their outcomes, and the queues that they were routed to.
 
 use std::collections::HashMap;
 
@@ -12,12 +12,12 @@ use super::scope::{Labelled, Scope};
 use crate::delayed_counts::delayed_exchanges;
 use crate::state::Api;
 
-/// An exchange at one moment.
+/// A snapshot of an exchange's counters.
 struct Exchange {
     vhost: VhostName,
     name: ExchangeName,
     published: u64,
-    /// Copies that went to queues.
+    /// Messages routed to queues, counted once per queue.
     routed: u64,
     returned: u64,
     dropped: u64,
@@ -47,7 +47,7 @@ fn exchanges(api: &Api, scope: &Scope) -> Vec<Exchange> {
         });
         of_vhost.collect()
     };
-    // Sums are kept by the exchanges.
+    // Aggregated metrics need only the exchanges' own totals, not the breakdown by queue.
     let mut reach = match scope.is_sum() {
         true => HashMap::new(),
         false => api.broker().exchange_reach(),
@@ -137,7 +137,7 @@ fn publishes(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposit
         write(dropped, |x| x.dropped);
         return;
     }
-    // With those of exchanges that are gone.
+    // The node's totals include deleted exchanges.
     let (_, traffic) = api.broker().traffic();
     let mut add = |(name, help), count: u64| {
         out.add(

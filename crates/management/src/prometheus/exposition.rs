@@ -1,5 +1,5 @@
-//! The text format: families in the order in which they were begun, each with its help and type
-//! once and its samples together.
+//! Writes the Prometheus text format. Families appear in the order of their first sample. Each has
+//! one `TYPE` and one `HELP` line, followed by all its samples.
 // prometheus: exposition formats, text-based format
 
 use std::collections::HashMap;
@@ -7,7 +7,7 @@ use std::fmt::{Display, Write};
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What a family's numbers are.
+/// The type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Counter,
@@ -27,10 +27,10 @@ impl Kind {
     }
 }
 
-/// Label names and values, in the order shown.
+/// Label names and values, in output order.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// Metrics being written.
+/// A scrape response under construction.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
     families: Vec<Family>,
@@ -44,7 +44,6 @@ struct Family {
     samples: String,
 }
 
-/// A number of a sample.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Number {
     Whole(u64),
@@ -70,7 +69,7 @@ impl From<f64> for Number {
 }
 
 impl Exposition {
-    /// Adds a sample to a family, which begins with its first sample.
+    /// Adds a sample. The first sample of a family creates the family.
     pub(super) fn add(
         &mut self,
         kind: Kind,
@@ -83,8 +82,8 @@ impl Exposition {
         write_sample(&mut family.samples, name, labels, number.into());
     }
 
-    /// Adds a histogram: upper bounds with the count of each class, the count above them, and the
-    /// sum.
+    /// Adds a histogram. `classes` holds each bucket's upper bound and its own count, which is not
+    /// cumulative. `above` counts the values beyond the last bound.
     pub(super) fn add_histogram(
         &mut self,
         name: &str,
@@ -142,7 +141,7 @@ impl Exposition {
         &mut self.families[at]
     }
 
-    /// The whole text.
+    /// Returns the response body.
     pub(super) fn text(self) -> String {
         let bytes = self
             .families

@@ -1,4 +1,4 @@
-//! Families that only this broker has.
+//! Metric families that RabbitMQ does not have: message ages and node-wide flow control.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,7 @@ use crate::time::now_ms;
 
 const MS_PER_S: f64 = 1000.0;
 
-/// How long the oldest messages have waited: the longest of all queues, or each queue's.
+/// Writes the age of the oldest message: for each queue, or the maximum over all queues.
 pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
     let mut oldest: HashMap<QueueId, u64> = HashMap::new();
     api.broker().each_queue(|queue, counts, _| {
@@ -59,7 +59,8 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
     }
 }
 
-/// What flow control does: holds, parked messages, refusals for want of room or time.
+/// Writes flow control metrics: blocked channels, parked messages, and messages rejected because
+/// they timed out or found no space.
 pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
     let broker = api.broker();
     let (memory_bytes, disk_bytes) = broker.parked_bytes();

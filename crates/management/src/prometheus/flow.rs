@@ -1,4 +1,4 @@
-//! Flow control of each queue, and the meters of memory.
+//! Metrics of per-queue flow control and of message memory.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::state::Api;
 
 const MS_PER_S: f64 = 1000.0;
 
-/// One family over queues, with what its number is.
+/// A metric of queues: name, help text, type, and the function that reads its value.
 type Family = (&'static str, &'static str, Kind, fn(&QueueFlow) -> f64);
 
 const FAMILIES: [Family; 8] = [
@@ -66,7 +66,7 @@ const FAMILIES: [Family; 8] = [
     ),
 ];
 
-/// What flow control does with each queue, or with all of them.
+/// Writes the flow control metrics of each queue, or their sums.
 pub(super) fn write_queues(api: &Api, scope: &Scope, out: &mut Exposition) {
     let broker = api.broker();
     let records: Vec<Arc<QueueRecord>> = {
@@ -97,7 +97,8 @@ pub(super) fn write_queues(api: &Api, scope: &Scope, out: &mut Exposition) {
     }
 }
 
-/// The meters of memory: what is used, the limit, and the mark above which nothing more is kept.
+/// Writes the usage, limit and high-water mark of each memory meter. Above the mark, messages are
+/// paged out to disk.
 pub(super) fn write_meters(api: &Api, out: &mut Exposition) {
     let memory = api.broker().memory();
     let part = |used| MeterView {

@@ -1,4 +1,4 @@
-//! Who answers: dashboards join every metric with these two.
+//! The build and identity metrics of the node. Dashboards join every other metric with these two.
 
 use super::exposition::{Exposition, Kind};
 use crate::runtime_version::RUNTIME_VERSION;

@@ -1,4 +1,5 @@
-//! What goes wrong in queues: incidents, deaths, returns and dead letters that wait.
+//! Metrics of problems in queues: incidents, dead-lettered and dropped messages, delayed retries
+//! and undeliverable dead letters.
 
 use broker::observe::QueueView;
 
@@ -9,7 +10,7 @@ use super::scope::Scope;
 use crate::render::REASONS;
 use crate::state::Api;
 
-/// One figure of queues: kind, name, help, number.
+/// A metric of queues: type, name, help text, and the function that reads its value.
 type Figure = (Kind, &'static str, &'static str, fn(&QueueView) -> u64);
 
 const FIGURES: [Figure; 4] = [
@@ -65,7 +66,8 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     write_deaths(&views, scope, out);
 }
 
-/// Deaths of queues that are there; the sums over all that ever were are RabbitMQ's families.
+/// Writes the dead-lettered and dropped messages of each existing queue. The totals, which include
+/// deleted queues, are in RabbitMQ's global families.
 fn write_deaths(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     if scope.is_sum() {
         return;

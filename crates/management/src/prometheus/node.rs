@@ -1,4 +1,4 @@
-//! The node: files, memory, disk, logins.
+//! Metrics of the node: file descriptors, memory, disk, alarms and logins.
 
 use super::exposition::Exposition;
 use super::exposition::Kind::{Counter, Gauge, Untyped};
@@ -6,7 +6,6 @@ use crate::memory_breakdown::memory_parts;
 use crate::process::Process;
 use crate::state::Api;
 
-/// Milliseconds a second.
 const MS_PER_S: f64 = 1000.0;
 
 pub(super) fn write(api: &Api, out: &mut Exposition) {
@@ -149,7 +148,7 @@ pub(super) fn write_logins(api: &Api, prefix: &str, out: &mut Exposition) {
     }
 }
 
-/// Parts of the memory, under RabbitMQ's names.
+/// Writes memory use by category, under RabbitMQ's names.
 pub(super) fn write_memory(api: &Api, out: &mut Exposition) {
     for (part, bytes) in memory_parts(api) {
         let name = format!("rabbitmq_memory_{}_bytes", metric_name(&part));
@@ -163,7 +162,7 @@ pub(super) fn write_memory(api: &Api, out: &mut Exposition) {
     }
 }
 
-/// The name of a part in metrics, where it differs from that in the HTTP API.
+/// Returns a memory category's name in metrics, which can differ from its name in the HTTP API.
 // rabbitmq: GET /metrics/memory-breakdown
 fn metric_name(part: &str) -> &str {
     match part {

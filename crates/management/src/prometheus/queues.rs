@@ -1,4 +1,4 @@
-//! Queues.
+//! Metrics of queues.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Labelled for QueueView {
     }
 }
 
-/// One look at every queue of the scope.
+/// Returns a snapshot of every queue in the scope that this node leads, sorted by vhost and name.
 pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
     let mut records: Vec<Arc<QueueRecord>> = {
         let metadata = api.broker().metadata();
@@ -30,7 +30,7 @@ pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
             .filter(|vhost| scope.has_vhost(vhost.name()));
         vhosts.flat_map(|vhost| vhost.queues().cloned()).collect()
     };
-    // rabbitmq: each node tells of its own queues, and dashboards add them up
+    // rabbitmq: each node reports its own queues, and dashboards sum them
     let is_told = |record: &Arc<QueueRecord>| {
         scope.has_queue(record.name.as_str()) && api.broker().decides_in(record.id)
     };
@@ -54,7 +54,7 @@ pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     deliveries(api, &views, scope, out);
 }
 
-/// When what waits longest was published, by the publisher's word.
+/// Writes the `timestamp` property of each queue's first message.
 // rabbitmq: classic queues, messages in memory
 fn heads(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     let name = format!("{}queue_head_message_timestamp", scope.prefix());
@@ -182,7 +182,7 @@ fn figures(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
 }
 
 fn deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
-    // Sums do not fall when a queue goes.
+    // Include deleted queues, so that sums never decrease.
     let mut past = QueueTraffic::default();
     if scope.is_sum() {
         past += api.broker().traffic_of_deleted_queues(QueueKind::Classic);
@@ -211,14 +211,14 @@ fn deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Expositio
     });
     let help = "Messages acknowledged.";
     write("queue_messages_acked_total", help, |did| did.ack);
-    // By queue it is told with the channel and the exchange that the messages came from.
+    // The `channels` module writes the per-queue form, labelled by channel and exchange.
     if scope.is_sum() {
         let help = "Messages published to queues.";
         write("queue_messages_published_total", help, |did| did.publish);
     }
 }
 
-/// Type and standing of each queue.
+/// Writes the type and membership of each queue.
 pub(super) fn write_info(api: &Api, scope: &Scope, out: &mut Exposition) {
     let name = format!("{}queue_info", scope.prefix());
     for view in views(api, scope) {

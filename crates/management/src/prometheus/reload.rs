@@ -1,4 +1,5 @@
-//! The operator's files: how often they were read again, and whether they are in force.
+//! Metrics of the configuration and policy files: how often they were loaded, and whether they are
+//! in effect.
 
 use super::exposition::Exposition;
 use super::exposition::Kind::{Counter, Gauge};

@@ -1,22 +1,23 @@
-//! Which objects a request is about, and how their numbers are shown: added up, or one by one.
+//! The scope of a scrape: which objects it covers, and whether their values are summed or reported
+//! individually.
 
 use broker_core::VhostName;
 
 use super::exposition::{Exposition, Kind, Labels};
 use crate::name_filter::NameFilter;
 
-/// How numbers of many objects are shown.
+/// How the values of many objects are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Grouping {
-    /// One sum.
+    /// One sum over all objects.
     Aggregated,
-    /// One sample an object.
+    /// One sample per object.
     PerObject,
-    /// The same under the prefix of chosen families.
+    /// One sample per object, for selected families, with the prefix `rabbitmq_detailed_`.
     Detailed,
 }
 
-/// The objects that are asked for.
+/// The objects that a scrape covers.
 pub(super) struct Scope {
     grouping: Grouping,
     vhosts: Vec<String>,
@@ -44,7 +45,7 @@ impl Scope {
         self.queue.as_ref().is_none_or(|regex| regex.matches(name))
     }
 
-    /// Whether all objects are shown as one sum.
+    /// Returns whether all objects are reported as one sum.
     pub(super) fn is_sum(&self) -> bool {
         self.grouping == Grouping::Aggregated && self.vhosts.is_empty()
     }
@@ -56,7 +57,7 @@ impl Scope {
         }
     }
 
-    /// Writes one family over many objects. `of` answers an object's number.
+    /// Writes one family for many objects. `of` returns an object's value.
     pub(super) fn write<T>(
         &self,
         out: &mut Exposition,
@@ -71,7 +72,8 @@ impl Scope {
         self.write_with(out, (kind, name, help), objects, 0, of);
     }
 
-    /// As [`Scope::write`] for a counter, whose sum begins with what objects that are gone have counted.
+    /// Like [`Scope::write`] for a counter. The aggregated sum includes `past`, the count of
+    /// deleted objects.
     pub(super) fn write_since<T: Labelled>(
         &self,
         out: &mut Exposition,
@@ -104,7 +106,7 @@ impl Scope {
     }
 }
 
-/// Something that has labels when it is shown by itself.
+/// An object that has labels when it is reported individually.
 pub(super) trait Labelled {
     fn with_labels(&self, use_them: impl FnOnce(Labels<'_>));
 }

@@ -1,4 +1,4 @@
-//! What is written: the journal and its syncs, what lives on the disk, the logs of quorum queues.
+//! Metrics of storage: the journal and its syncs, segments, and the Raft logs of quorum queues.
 
 use broker::observe::{LogView, SYNC_CLASSES_US};
 use broker_core::settings::QueueKind;
@@ -11,7 +11,7 @@ use crate::state::Api;
 
 const US_PER_S: f64 = 1_000_000.0;
 
-/// The disk, seen from the node.
+/// Writes the node's journal and segment metrics.
 pub(super) fn write(api: &Api, out: &mut Exposition) {
     let journal = api.broker().journal();
     let times = journal.sync_times;
@@ -56,8 +56,9 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
     }
 }
 
-/// The logs of quorum queues, under the names of RabbitMQ's Raft library.
-// rabbitmq: the sum is only of the worst latency and the most segments; names have no `_total`
+/// Writes the log metrics of quorum queues, under the names used by Ra, RabbitMQ's Raft library.
+// rabbitmq: aggregated metrics have only the maximum latency and segment count; names have no
+// `_total`
 pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
     let system = ("ra_system", "quorum_queues");
     let latency_s = api.broker().journal().sync_times.last_us as f64 / US_PER_S;
@@ -99,7 +100,7 @@ pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
     }
 }
 
-/// One figure of a log: name, type, help, number.
+/// A metric of a log: name, type, help text, and the function that reads its value.
 type Figure = (&'static str, Kind, &'static str, fn(&LogView) -> u64);
 
 const FIGURES: [Figure; 6] = [

@@ -1,4 +1,4 @@
-//! Sums over the node and the cluster.
+//! Metrics that are totals over the node or the cluster.
 
 use broker::observe::{DeathStrategy, QueueTraffic, SIZE_CLASSES};
 use broker_core::metadata::Vhost;
@@ -11,7 +11,7 @@ use crate::state::Api;
 
 const PROTOCOL: (&str, &str) = ("protocol", "amqp091");
 
-/// Objects, and what came and went.
+/// Writes object counts and churn.
 pub(super) fn write(api: &Api, out: &mut Exposition) {
     write_churn(api, "", out);
     let connections = api.broker().connections();
@@ -87,7 +87,7 @@ pub(super) fn write_churn(api: &Api, prefix: &str, out: &mut Exposition) {
     }
 }
 
-/// Messages by protocol and queue type since the node started.
+/// Writes message counters by protocol and queue type, since the node started.
 pub(super) fn write_global(api: &Api, out: &mut Exposition) {
     let (_, traffic) = api.broker().traffic();
     let rows = [
@@ -172,7 +172,7 @@ fn write_clients(api: &Api, out: &mut Exposition) {
     );
 }
 
-/// What all queues of a type did, those that are deleted too.
+/// Returns the total traffic of all queues of one type, including deleted queues.
 fn by_kind(api: &Api, kind: QueueKind) -> QueueTraffic {
     let of_kind: std::collections::HashSet<_> = {
         let metadata = api.broker().metadata();
@@ -244,7 +244,7 @@ fn write_kind(kind: QueueKind, queues: &QueueTraffic, out: &mut Exposition) {
     }
 }
 
-/// Reasons in the order of `DeathReason`.
+/// The names and help texts of dead-letter reasons, in the order of `DeathReason`.
 const REASONS: [(&str, &str); 4] = [
     ("rejected", "Messages that consumers rejected."),
     ("expired", "Messages whose TTL expired."),

@@ -1,4 +1,4 @@
-//! Connections, channels and consumers.
+//! Renders connections, channels and consumers.
 
 use broker::observe::{ChannelView, ConnectionView, ConsumerSight};
 use broker_core::queue::ConsumerState;
@@ -71,7 +71,7 @@ pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: Histories)
     }
 }
 
-/// What a connection is doing, in the words that dashboards know.
+/// Returns the connection's state, under the names that dashboards expect.
 // rabbitmq: connection states
 fn state(view: &ConnectionView, is_alarmed: bool) -> &'static str {
     if view.is_blocked() {
@@ -79,7 +79,7 @@ fn state(view: &ConnectionView, is_alarmed: bool) -> &'static str {
     } else if view.is_held() || view.has_held_channel() || view.paced_by().is_some() {
         "flow"
     } else if is_alarmed {
-        // It may go on until it publishes.
+        // The connection is not blocked until it publishes.
         "blocking"
     } else {
         "running"
@@ -144,7 +144,7 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: Histories) -> Ch
     }
 }
 
-/// `None` when its client is connected to another node.
+/// Renders a consumer. Returns `None` if its client is connected to another node.
 pub(crate) fn consumer(sight: &ConsumerSight, node: &str) -> Option<Consumer> {
     let (info, record) = (sight.info.as_ref()?, &sight.queue);
     let state = sight.standing.as_ref().map(|standing| standing.state);
@@ -181,7 +181,7 @@ pub(crate) fn channel_details(channel: &ChannelView, node: &str) -> ChannelDetai
     }
 }
 
-/// Whether a consumer is served, and how the API calls its state.
+/// Returns the `active` and `activity_status` fields for a consumer state.
 pub(crate) fn activity(state: ConsumerState) -> (bool, String) {
     let status = match state {
         ConsumerState::Up => "up",
@@ -192,7 +192,7 @@ pub(crate) fn activity(state: ConsumerState) -> (bool, String) {
     (state != ConsumerState::Waiting, status.to_owned())
 }
 
-/// The owner of an exclusive queue.
+/// Renders the connection that owns an exclusive queue.
 pub(super) fn owner(view: &ConnectionView) -> ConnectionDetails {
     connection_details(view)
 }

@@ -1,4 +1,4 @@
-//! What takes room on the disk.
+//! Renders disk usage reports.
 
 use broker::observe::{DiskReport, Forecast, MessageState, Pin, QueueDisk};
 use management_api::DiskPin;

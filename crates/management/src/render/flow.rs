@@ -1,4 +1,4 @@
-//! Held channels and the queues that hold them.
+//! Renders flow control state: blocked channels and the queues that block them.
 
 use broker::observe::{self, ChannelView};
 use broker_core::flow::{CapacityLimits, Stage};
@@ -6,10 +6,11 @@ use management_api::{ChannelHold, HeldBy, HeldChannel, QueueFlow};
 
 use crate::time::now_ms;
 
-/// Held channels that one queue names.
+/// The maximum number of blocked channels listed for one queue.
 const HELD_CHANNELS_MAX: usize = 100;
 
-/// A queue's standing; `None` when there is nothing to say about it.
+/// Renders a queue's flow control state. Returns `None` if the queue has no limit, is within its
+/// memory share and blocks no channel.
 pub(crate) fn queue_flow(flow: &observe::QueueFlow) -> Option<QueueFlow> {
     let has_limit = flow.limits.is_some() || flow.memory_limit_bytes.is_some();
     if !has_limit && !flow.over_memory_share && flow.held_channels.is_empty() {
@@ -56,7 +57,7 @@ fn held_channel(held: &observe::HeldChannel) -> HeldChannel {
     }
 }
 
-/// What a channel waits for; `None` when nothing holds it.
+/// Renders why a channel is blocked. Returns `None` if it is not.
 pub(crate) fn channel_hold(channel: &ChannelView) -> Option<ChannelHold> {
     let hold = channel.hold()?;
     let now_ms = now_ms();

@@ -1,4 +1,5 @@
-//! What goes wrong in queues: incidents, deaths, dead letters that are held, returns that wait.
+//! Renders problems in queues: incidents, dead-lettered and dropped messages, undeliverable dead
+//! letters and delayed retries.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::time::iso8601;
 
-/// All reasons; their order is that of the broker's counts.
+/// All dead-letter reasons, in the order of the broker's counters.
 pub(crate) const REASONS: [DeathReason; 4] = [
     DeathReason::Rejected,
     DeathReason::Expired,
@@ -22,7 +23,7 @@ pub(crate) const REASONS: [DeathReason; 4] = [
     DeathReason::DeliveryLimit,
 ];
 
-// rabbitmq: quorum queues show their limit, or the word
+// rabbitmq: quorum queues show their limit, or `unlimited`
 pub(super) fn delivery_limit(record: &QueueRecord) -> Value {
     record
         .settings
@@ -30,7 +31,8 @@ pub(super) fn delivery_limit(record: &QueueRecord) -> Value {
         .map_or(json!("unlimited"), |limit| json!(limit))
 }
 
-// rabbitmq: `all (min: 5000ms, max: 5000ms)`; what it does not know follows only when it is set
+// rabbitmq: `all (min: 5000ms, max: 5000ms)`; settings that RabbitMQ lacks are appended only if
+// they are set
 pub(super) fn delayed_retry(record: &QueueRecord) -> String {
     let Some(retry) = &record.settings.delayed_retry else {
         return "disabled".to_owned();
@@ -50,7 +52,7 @@ pub(super) fn delayed_retry(record: &QueueRecord) -> String {
     )
 }
 
-/// Adds what has gone wrong in a queue to its figures.
+/// Adds delayed retries, dead letters and late settlements to a queue's statistics.
 pub(super) fn add(view: &QueueView, figures: &mut QueueFigures) {
     if view.record.kind == QueueKind::Classic && view.counts.delayed > 0 {
         figures.messages_delayed = Some(view.counts.delayed);

@@ -1,4 +1,4 @@
-//! Counters with their rates.
+//! Renders counters with their rates.
 
 use broker::observe::{ChurnCounts, TrafficCounts};
 use management_api::{ChurnRates, MessageStats, Rate};
@@ -6,8 +6,8 @@ use management_api::{ChurnRates, MessageStats, Rate};
 use crate::list::ListQuery;
 use crate::statistics::{ChurnSeries, ExchangeSeries, History, Series, TrafficSeries};
 
-/// Histories that a query asks for.
-// rabbitmq: msg_rates_age, msg_rates_incr and their kin, in seconds
+/// The ranges of past samples that a query requests, for each kind of statistic.
+// rabbitmq: msg_rates_age, msg_rates_incr and similar parameters, in seconds
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Histories {
     pub(crate) messages: Option<History>,
@@ -35,7 +35,7 @@ impl Histories {
     }
 }
 
-/// The rate of one counter.
+/// Returns the rate of one counter, or zero if there is no series.
 pub(crate) fn rate<const N: usize>(
     series: Option<&Series<N>>,
     counter: usize,
@@ -46,8 +46,8 @@ pub(crate) fn rate<const N: usize>(
         .unwrap_or_default()
 }
 
-/// What passed through something; groups of counters that never counted are absent, and so is the
-/// whole when none did.
+/// Renders message counters and rates. A group of related counters is omitted while all of them are
+/// zero. Returns `None` if every group is omitted.
 // rabbitmq: message_stats
 pub(crate) fn message_stats(
     counts: &TrafficCounts,
@@ -98,7 +98,7 @@ pub(crate) fn message_stats(
     (published || confirmed || consumed).then_some(stats)
 }
 
-/// The present rate of a counter of `message_stats` by its name.
+/// Returns the current rate of the `message_stats` counter with this name.
 pub(crate) fn rate_of(series: Option<&TrafficSeries>, counter: &str) -> Option<f64> {
     let at = match counter {
         "deliver_get" => return Some(sum(series, DELIVER_GET, None).rate),
@@ -118,10 +118,10 @@ pub(crate) fn rate_of(series: Option<&TrafficSeries>, counter: &str) -> Option<f
     Some(series.map_or(0.0, |series| series.rate(at)))
 }
 
-/// Counters of what was handed out, in any way.
+/// The indexes of the counters that make up `deliver_get`: deliveries and gets in both ack modes.
 const DELIVER_GET: [usize; 4] = [4, 5, 6, 7];
 
-/// The rate of several counters together.
+/// Returns the rate of the sum of several counters.
 fn sum<const N: usize, const M: usize>(
     series: Option<&Series<N>>,
     counters: [usize; M],
@@ -133,7 +133,7 @@ fn sum<const N: usize, const M: usize>(
     series.sum(counters).details(0, history)
 }
 
-/// What passed through an exchange.
+/// Renders an exchange's message counters. Returns `None` before its first publish.
 pub(crate) fn exchange_stats(
     (published_in, published_out): (u64, u64),
     series: Option<&ExchangeSeries>,
@@ -151,7 +151,7 @@ pub(crate) fn exchange_stats(
     })
 }
 
-/// What came and went.
+/// Renders connection, channel and queue churn.
 pub(crate) fn churn(
     counts: &ChurnCounts,
     series: &ChurnSeries,

@@ -1,4 +1,4 @@
-//! Queues, exchanges, bindings and vhosts.
+//! Renders queues, exchanges, bindings and vhosts.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -22,27 +22,27 @@ use crate::state::Api;
 use crate::statistics::{MESSAGES, READY, RECEIVED, SENT, UNACKED};
 use crate::time::{iso8601, now_ms};
 
-/// The author of exchanges that no user declared.
+/// The user reported for exchanges that no user declared.
 // rabbitmq: ?INTERNAL_USER
 const INTERNAL_USER: &str = "rmq-internal";
 
-/// How much of a queue is shown.
+/// How much detail of a queue is rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueueDetail {
-    /// Without figures.
+    /// No statistics.
     Static,
-    /// With the three counts and no other figure.
+    /// Only the total, ready and unacknowledged message counts.
     Totals,
-    /// As in lists.
+    /// The form used in lists.
     Listed,
-    /// As in the detailed list.
+    /// The form used in `/queues/detailed`.
     Detailed,
-    /// As by itself, with its consumers.
+    /// The form used for a single queue, which includes its consumers.
     Single,
 }
 
-/// Whether a queue can be used at this moment.
-// rabbitmq: a queue without a majority is in minority
+/// Returns the queue's `state`, which says whether it is currently available.
+// rabbitmq: a queue without a majority has the state `minority`
 pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     let is_led = |group: GroupView| group.leader.is_some() && group.has_majority();
     let group = match record.kind {
@@ -57,7 +57,7 @@ pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     }
 }
 
-/// Where the copies of a quorum queue are, and who leads it.
+/// Fills in the members, online members and leader of a quorum queue.
 fn place(api: &Api, record: &QueueRecord, shown: &mut Queue) {
     let Some(group) = api.broker().group_of(record.id) else {
         let node = api.node().to_owned();
@@ -75,7 +75,7 @@ fn place(api: &Api, record: &QueueRecord, shown: &mut Queue) {
     }
 }
 
-/// A queue, `view` being what the broker says of it at this moment.
+/// Renders a queue. `view` is the broker's current snapshot of it.
 pub(crate) fn queue(
     api: &Api,
     metadata: &Metadata,
@@ -88,7 +88,7 @@ pub(crate) fn queue(
     let node = home.map_or_else(|| api.node().to_owned(), |home| api.node_name(home));
     let is_quorum = record.kind == QueueKind::Quorum;
     let detailed = matches!(detail, QueueDetail::Detailed | QueueDetail::Single);
-    // rabbitmq: lists leave out policies that there are none of, but for those without figures
+    // rabbitmq: lists omit unset policies, except for lists without statistics
     let names_policies = detailed || detail == QueueDetail::Static;
     let mut shown = Queue {
         name: record.name.to_string(),
@@ -141,7 +141,7 @@ pub(crate) fn queue(
         shown.owner_pid_details = api.broker().connection(owner).as_ref().map(client::owner);
     }
     if detail == QueueDetail::Single {
-        // Whoever may wait asks all nodes for them.
+        // The async caller fills in the consumers, because that requires querying all nodes.
         shown.consumer_details = Some(Vec::new());
         shown.deliveries = Some(Vec::new());
         shown.incoming = Some(Vec::new());
@@ -246,7 +246,7 @@ fn figures(
     figures
 }
 
-/// Consumers that have taken all there is could take more.
+/// Approximates consumer capacity: 1 if the consumers have taken every ready message, otherwise 0.
 fn consumer_capacity(counts: QueueCounts) -> f64 {
     if counts.consumers > 0 && counts.ready == 0 {
         1.0
@@ -299,7 +299,7 @@ pub(crate) fn binding(vhost: &VhostName, binding: &metadata::Binding) -> Binding
     }
 }
 
-/// The default exchange's own binding of a queue.
+/// Renders the implicit binding from the default exchange to a queue.
 pub(crate) fn implicit_binding(vhost: &VhostName, queue: &QueueName) -> Binding {
     Binding {
         source: String::new(),
@@ -312,8 +312,9 @@ pub(crate) fn implicit_binding(vhost: &VhostName, queue: &QueueName) -> Binding 
     }
 }
 
-/// A binding's name in paths: its key, and a short hash of the arguments if it has any.
-// rabbitmq: properties_key; opaque to clients but for `~`, which has neither
+/// Returns a binding's identifier in paths: its key, plus a short hash of its arguments if it has
+/// any.
+// rabbitmq: properties_key; opaque to clients, except that `~` means no key and no arguments
 pub(crate) fn properties_key(key: &str, arguments: &amqp::Table) -> String {
     if arguments.is_empty() {
         return if key.is_empty() {
@@ -328,7 +329,7 @@ pub(crate) fn properties_key(key: &str, arguments: &amqp::Table) -> String {
     format!("{}~{hash}", paths::form_encoded(key))
 }
 
-/// Fowler, Noll and Vo's hash, 32 bits: the same in every run and release.
+/// Computes the 32-bit FNV-1a hash, which is stable across runs and releases.
 fn fnv1a(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0x811c_9dc5, |hash, byte| {
         (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
@@ -392,7 +393,7 @@ pub(crate) fn vhost(
     }
 }
 
-/// What went over the open connections to a vhost.
+/// The bytes received and sent on the open connections of a vhost.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct VhostOctets {
     received: u64,
@@ -401,7 +402,7 @@ pub(crate) struct VhostOctets {
     sent_per_s: f64,
 }
 
-/// The same for every vhost that somebody is connected to.
+/// Returns the byte counts of every vhost that has an open connection.
 pub(crate) fn octets_by_vhost(api: &Api) -> HashMap<VhostName, VhostOctets> {
     let mut by_vhost: HashMap<VhostName, VhostOctets> = HashMap::new();
     let connections = api.broker().connections();

@@ -1,4 +1,4 @@
-//! Bindings.
+//! Routes for bindings.
 
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -38,7 +38,7 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-/// All bindings of a vhost: the default exchange's own first, then by source.
+/// Returns all bindings of a vhost: the default exchange's implicit ones first, then by source.
 fn all(vhost: &Vhost) -> Vec<Binding> {
     let mut rows = from_exchange(vhost, "");
     let mut sources: Vec<&str> = vhost
@@ -52,7 +52,7 @@ fn all(vhost: &Vhost) -> Vec<Binding> {
     rows
 }
 
-/// The bindings that lead away from an exchange.
+/// Returns the bindings that have this exchange as their source.
 pub(super) fn from_exchange(vhost: &Vhost, exchange: &str) -> Vec<Binding> {
     if exchange.is_empty() {
         let mut queues: Vec<&QueueName> = vhost.queues().map(|record| &record.name).collect();
@@ -69,7 +69,7 @@ pub(super) fn from_exchange(vhost: &Vhost, exchange: &str) -> Vec<Binding> {
         .collect()
 }
 
-/// The bindings that lead to a queue or an exchange, the default exchange's own first.
+/// Returns the bindings to a queue or an exchange, with the implicit default binding first.
 pub(super) fn to_destination(vhost: &Vhost, destination: &Destination) -> Vec<Binding> {
     let implicit = match destination {
         Destination::Queue(queue) if vhost.queue(queue.as_str()).is_some() => {
@@ -115,7 +115,7 @@ async fn list_of_vhost(
     .await
 }
 
-/// The two ends of a binding, from a path.
+/// The source and destination of a binding, parsed from a path.
 struct Ends {
     vhost: VhostName,
     source: ExchangeName,
@@ -136,7 +136,7 @@ impl Ends {
         })
     }
 
-    /// The bindings between them.
+    /// Returns the bindings from the source to the destination.
     fn bindings(&self, vhost: &Vhost) -> Vec<Binding> {
         let mut rows = to_destination(vhost, &self.destination);
         rows.retain(|binding| binding.source == self.source.as_str());
@@ -207,7 +207,7 @@ async fn bind(
         connection: None,
     };
     api.apply(change).await?;
-    // As the binding keeps them.
+    // The stored binding has sorted arguments, and the hash must match those.
     arguments.sort();
     let properties_key = render::properties_key(&key, &arguments);
     let location = format!(
@@ -240,9 +240,10 @@ async fn one(
     Ok(query.answer_one(render::json(found.ok_or(ApiError::ObjectNotFound)?)))
 }
 
-/// What listings may call the binding that a path names: the same, or what it is when a name out of a
-/// listing was not encoded for the path once more.
-// rabbitmq: DELETE /api/bindings/%2F/e/amq.topic/q/orders/orders.%2A, as Ansible's modules ask
+/// Returns the `properties_key` values that a decoded path segment can stand for: the segment
+/// itself, and its re-encoded form. The second matches if the client put a listed key into the path
+/// without encoding it again.
+// rabbitmq: DELETE /api/bindings/%2F/e/amq.topic/q/orders/orders.%2A, as sent by Ansible's modules
 fn listed_names(name: String) -> [String; 2] {
     let (key, hash) = name.split_at(name.find('~').unwrap_or(name.len()));
     let encoded_anew = form_encoded(&key.replace('+', " ")) + hash;

@@ -1,4 +1,4 @@
-//! Connections, channels and consumers.
+//! Routes for connections and channels. Lists combine the clients of all nodes.
 
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
@@ -61,15 +61,16 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-/// What users hear who ask for the connections of others.
+/// The reason given to a user who requests another user's connections.
 const NOT_YOURS: &str = "User not authorised to access object";
 
-/// How long a connection is open before lists have it. Scripts wait for a client's connection in a list and take
-/// it that the client has done then what it does first, such as declaring everything again.
-// rabbitmq: listed with its first statistics, after up to five seconds
+/// How long a connection must be open before it is listed. Scripts wait for a client's connection
+/// to appear, and then assume that the client has finished its setup, such as redeclaring its
+/// topology.
+// rabbitmq: a connection is listed with its first statistics, after up to five seconds
 const LISTED_AFTER_MS: u64 = 250;
 
-/// Connections of this node: those of one user, or all.
+/// Returns this node's connections, for one user or for all.
 fn own(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
     let mut views = api.broker().connections();
     if let Some(user) = user {
@@ -78,7 +79,7 @@ fn own(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
     views
 }
 
-/// What this node tells others of its connections.
+/// Renders this node's connections for a peer's query.
 pub(crate) fn own_connections(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
     let histories = Histories::of(query);
     let views = own(api, user).into_iter();
@@ -86,7 +87,7 @@ pub(crate) fn own_connections(api: &Api, user: Option<&str>, query: &ListQuery) 
     shown.collect()
 }
 
-/// What this node tells others of its channels.
+/// Renders this node's channels for a peer's query.
 pub(crate) fn own_channels(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
     let histories = Histories::of(query);
     let views = own(api, user);
@@ -95,7 +96,7 @@ pub(crate) fn own_channels(api: &Api, user: Option<&str>, query: &ListQuery) -> 
     shown.collect()
 }
 
-/// A row of a list: of this node, or as another one shows it.
+/// A row of a list: a local view with its name, or JSON rendered by another node.
 enum Row<V> {
     Here(String, V),
     Elsewhere(Value),
@@ -117,13 +118,13 @@ impl<V> Row<V> {
     }
 }
 
-/// Connections, or channels, of all nodes.
+/// The connections or channels of all nodes that a caller may see.
 struct Seen {
     here: Vec<ConnectionView>,
     elsewhere: Vec<Value>,
 }
 
-/// Users see what is their own, monitoring users all.
+/// Collects the caller's own clients, or all clients for a monitoring user.
 async fn seen(api: &Api, caller: &Caller, what: Question, query: &ListQuery) -> Seen {
     let user = caller.sees_only();
     let elsewhere = peers::ask_all(api, what, user, query).await;
@@ -132,7 +133,7 @@ async fn seen(api: &Api, caller: &Caller, what: Question, query: &ListQuery) -> 
     Seen { here, elsewhere }
 }
 
-/// What is in one vhost that the caller may enter.
+/// Like [`visible_clients`], limited to one vhost, to which the caller must have access.
 async fn seen_in(
     api: &Api,
     caller: &Caller,
@@ -175,7 +176,7 @@ fn answer_connections(api: &Api, query: &ListQuery, seen: Seen) -> Result<Respon
     })
 }
 
-/// A connection by its name, of whichever node.
+/// Finds a connection by name on any node. Fails if the caller may not see it.
 async fn find_connection(
     api: &Api,
     caller: &Caller,
@@ -216,10 +217,10 @@ async fn connection(
     Ok(query.answer_one(shown))
 }
 
-// rabbitmq: the text of closes without a reason of their own
+// rabbitmq: the reason for a close if the request gives none
 const REASON_DEFAULT: &str = "Closed via management plugin";
 
-/// What the client is told.
+/// Returns the reason to send to the client whose connection is closed.
 fn reason(headers: &HeaderMap) -> String {
     let given = headers.get(REASON_HEADER).map(header_text);
     given.unwrap_or_else(|| REASON_DEFAULT.into())
@@ -240,7 +241,7 @@ async fn close(api: &Api, views: &[ConnectionView], reason: &str) {
     api.broker().close_connections_of(&ids, &refusal).await;
 }
 
-/// Closes a connection of another node, as that one shows it.
+/// Closes a connection of another node, given the JSON that that node rendered for it.
 async fn close_elsewhere(api: &Api, shown: &Value, reason: &str) {
     let text = |field: &str| shown[field].as_str().unwrap_or_default();
     let close = Question::Close {
@@ -250,7 +251,7 @@ async fn close_elsewhere(api: &Api, shown: &Value, reason: &str) {
     peers::ask(api, text("node"), close, &ListQuery::default()).await;
 }
 
-/// A header's text: some clients write UTF-8, others an octet for each character.
+/// Decodes a header value. Some clients send UTF-8 and others Latin-1.
 fn header_text(value: &HeaderValue) -> String {
     let octets = value.as_bytes();
     let latin = || octets.iter().copied().map(char::from).collect();
@@ -380,7 +381,7 @@ async fn channel(
     Ok(query.answer_one(shown))
 }
 
-/// The channel of this name, if it is one of this node's.
+/// Renders the channel with this name, if it is on this node.
 pub(crate) fn own_channel(
     api: &Api,
     user: Option<&str>,

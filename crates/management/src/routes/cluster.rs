@@ -1,6 +1,6 @@
-//! The nodes that make up the cluster: who they are, letting one in, forgetting one.
+//! Routes for cluster membership: listing, adding and forgetting nodes.
 //!
-//! RabbitMQ has no paths for these; its command line does both over Erlang.
+//! RabbitMQ has no HTTP routes for these. Its command line tools use Erlang distribution instead.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -52,7 +52,7 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
     query.answer_whole(shown.collect(), Value::clone)
 }
 
-/// A node by its number or its name.
+/// Resolves a node's number or name to its number.
 fn number_of(api: &Api, node: &str) -> Option<u64> {
     node.parse().ok().or_else(|| api.node_number(node))
 }

@@ -1,5 +1,8 @@
-//! Consumers, of all nodes of the cluster: a client's node knows what its consumer is, and the node that
-//! decides in the queue what the consumer does.
+//! Routes for the consumers of all nodes.
+//!
+//! The node that a client is connected to knows its consumer's settings, and the queue's leader
+//! knows the consumer's activity. Each node reports what it knows, and the reports are merged by
+//! consumer id.
 
 use std::collections::HashMap;
 
@@ -31,13 +34,14 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-/// What one node tells of a consumer.
+/// What one node knows about a consumer.
 #[derive(Serialize, Deserialize)]
 struct Part {
     id: u64,
-    /// Told by its client's node. What it does is a guess then, unless the queue is decided in there.
+    /// Set by the client's node. The activity in it is a placeholder unless that node also leads
+    /// the queue.
     consumer: Option<Consumer>,
-    /// Told by its queue's node: whether it is served, and its status.
+    /// Set by the queue's leader: whether the consumer is active, and its activity status.
     activity: Option<(bool, String)>,
 }
 
@@ -52,7 +56,7 @@ impl Part {
     }
 }
 
-/// What this node has to tell of the consumers of these queues.
+/// Returns this node's reports on the consumers of the selected queues, for a peer's query.
 pub(crate) fn own_parts(api: &Api, which: &Which) -> Vec<Value> {
     let parts = parts(api, which);
     parts.iter().map(render::json).collect()
@@ -65,26 +69,26 @@ fn parts(api: &Api, which: &Which) -> Vec<Part> {
         .collect()
 }
 
-/// The consumers of these queues on all nodes.
+/// Returns the consumers of the selected queues, from all nodes.
 pub(super) async fn all(api: &Api, which: Which) -> Result<Vec<Consumer>> {
     let numbered = numbered(api, which).await?.into_iter();
     Ok(numbered.map(|(_, consumer)| consumer).collect())
 }
 
-/// The same with their numbers.
+/// Like [`all`], with each consumer's id.
 pub(super) async fn numbered(api: &Api, which: Which) -> Result<Vec<(u64, Consumer)>> {
     let question = Question::Consumers(which.clone());
     let elsewhere = peers::ask_all(api, question, None, &ListQuery::default()).await;
     let (api, mut told) = (api.clone(), Vec::new());
     let own = apart(move || Ok(parts(&api, &which))).await?;
     told.extend(own);
-    // Each was written by a node of this kind.
+    // Peers serialize the same type, so these rows are expected to parse.
     let elsewhere = elsewhere.into_iter();
     told.extend(elsewhere.filter_map(|part| serde_json::from_value::<Part>(part).ok()));
     Ok(joined(told))
 }
 
-/// What two nodes told of one consumer, as one.
+/// Merges the reports of the client's node and the queue's leader for each consumer.
 fn joined(told: Vec<Part>) -> Vec<(u64, Consumer)> {
     let doing = told
         .iter()

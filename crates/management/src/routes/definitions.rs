@@ -1,4 +1,4 @@
-//! Export and import of definitions.
+//! Routes for exporting and importing definitions.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -75,8 +75,8 @@ async fn export(
     .await
 }
 
-/// The answer of an export: with a tag, so that who has it already need not read it again, and as
-/// a file of the name that the query asks for.
+/// Builds the response of an export. It has an `ETag`, so that a client can skip an unchanged
+/// export. If the query gives a file name, it is sent as an attachment with that name.
 // rabbitmq: etag and if-none-match; the parameter `download`
 fn exported(definitions: &Definitions, query: &ListQuery, asked: &HeaderMap) -> Result<Response> {
     let broken = |why: String| ApiError::Broken(format!("failed to export definitions: {why}"));
@@ -137,9 +137,9 @@ async fn import(
     apply(&api, plan, query.is_true("report")).await
 }
 
-/// Adds that the user may use the vhosts which the changes create; what the definitions say of its
-/// permissions comes later and wins.
-// rabbitmq: who creates a vhost over HTTP may use it
+/// Grants `user` full permissions in each vhost that the changes create. Permissions for that user
+/// in the definitions are applied later and take precedence.
+// rabbitmq: a user who creates a vhost over HTTP gets access to it
 fn with_access_for(
     user: &UserName,
     changes: Vec<MetadataChange>,
@@ -177,19 +177,19 @@ async fn import_vhost(
     apply(&api, plan, query.is_true("report")).await
 }
 
-/// JSON, or the first part of a form that holds a file.
+/// Parses definitions from a JSON body, or from the first part of a multipart form.
 fn parse(body: &[u8]) -> Result<Definitions> {
-    // rabbitmq: no body is an import of nothing
+    // rabbitmq: an empty body imports nothing
     if body.is_empty() {
         return Ok(Definitions::default());
     }
     let json = first_part(body).unwrap_or(body);
-    // What some editors put before the text.
+    // Some editors write a UTF-8 byte order mark.
     let json = json.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(json);
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err(ApiError::bad_request("failed_to_parse_json"));
     }
-    // Of a section that comes twice the last one counts.
+    // Parse to a value first, so that the last of two duplicate sections wins.
     let json = crate::json::parse(json, "failed_to_parse_json")?;
     let mut definitions: Definitions =
         serde_json::from_value(json).map_err(|error| ApiError::bad_request(error.to_string()))?;
@@ -200,7 +200,7 @@ fn parse(body: &[u8]) -> Result<Definitions> {
     Ok(definitions)
 }
 
-/// The content of the first part of a multipart body.
+/// Returns the content of the first part of a multipart body.
 // rfc 2046, section 5.1.1
 fn first_part(body: &[u8]) -> Option<&[u8]> {
     // A boundary has at most 70 characters; a longer one would make the search below quadratic.
@@ -221,10 +221,11 @@ fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
         .position(|window| window == needle)
 }
 
-/// Names the queues that an import passed over, as `vhost/queue`, separated by commas.
+/// The response header that lists the queues an import skipped, as `vhost/queue`, separated by
+/// commas.
 const SKIPPED_HEADER: HeaderName = HeaderName::from_static("x-skipped-queues");
 
-/// Responds with the report if it was requested, or if the import is incomplete.
+/// Runs the import. Responds with the report if it was requested, or if the import is incomplete.
 // rabbitmq: 204 without a body, which clients of a complete import expect
 async fn apply(api: &Api, plan: ImportPlan, wants_report: bool) -> Result<Response> {
     let imported = api.broker().import_plan(plan).await;
@@ -267,7 +268,8 @@ fn render(report: ImportReport) -> management_api::ImportReport {
     }
 }
 
-/// What a body names and is not there is a fault of the body: the path was found.
+/// Converts a refusal to an API error. A missing object gives 400 instead of 404, because the route
+/// itself was found.
 fn refused(refusal: Refusal) -> ApiError {
     match refusal.into() {
         ApiError::NotFound(reason) => ApiError::bad_request(reason.to_string()),

@@ -1,5 +1,5 @@
-//! Answers to why: what limits a queue, which settings it goes by and from whom, where a message
-//! would go, what holds a publisher.
+//! Routes for diagnostics: what limits a queue, its effective settings and their sources, where a
+//! message would be routed, and what blocks a publisher.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -75,12 +75,12 @@ async fn why(
         if let Some(Ok(shown)) = told {
             return Ok(Json(shown));
         }
-        // A node of the release before, or one that is gone: what this one knows.
+        // The leader is unreachable or runs an earlier release. Fall back to what this node knows.
     }
     why_here(api, record).await.map(Json)
 }
 
-/// What this node has to say to another one that was asked.
+/// Diagnoses a queue for a peer that received the HTTP request.
 pub(crate) async fn own_why(api: Api, vhost: &str, queue: &str) -> Vec<Value> {
     let vhost = VhostName::new(vhost);
     let record = {
@@ -100,7 +100,7 @@ async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
         .await?
         .into_iter()
         .collect();
-    // Walks over messages in hand.
+    // The diagnosis scans the unacked messages, so it runs on the blocking pool.
     let group = api.broker().group_of(record.id);
     let down = api
         .broker()
@@ -295,7 +295,7 @@ async fn route(
     }))
 }
 
-/// Channels that one question may be about.
+/// The maximum number of channels that one request may match.
 const PUBLISHERS_MAX: usize = 100;
 
 async fn publisher_why(
@@ -314,7 +314,7 @@ async fn publisher_why(
         .filter(|channel| channel.name().contains(&publisher))
         .take(PUBLISHERS_MAX)
         .collect();
-    // A whole name means that one, whatever else begins with it.
+    // An exact match wins over other channels whose names contain it.
     if let Some(exact) = found.iter().position(|channel| channel.name() == publisher) {
         found = vec![found.swap_remove(exact)];
     }
@@ -349,7 +349,7 @@ fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
             }
         })
         .collect();
-    // Alarms hold whoever publishes, not a channel of its own.
+    // An alarm blocks whole connections that publish, so it is not among the channel's own causes.
     if channel.connection().is_blocked() {
         reasons.extend(broker.alarms().short_of().map(|what| HoldReason {
             kind: "node".into(),

@@ -1,4 +1,5 @@
-//! The disk: what takes room, what keeps it there, how long it will last.
+//! Routes for disk usage: what takes up space, which messages pin it, and when the disk will be
+//! full.
 
 use axum::Json;
 use axum::extract::State;
@@ -25,7 +26,7 @@ pub(super) fn paths() -> Paths {
 }
 
 async fn whole(_: Monitor, State(api): State<Api>) -> Result<Json<Disk>> {
-    // Walks over all live messages.
+    // The report scans all live messages.
     let disk = apart(move || Ok(render::disk(&api.broker().disk_report()))).await?;
     Ok(Json(disk))
 }

@@ -1,4 +1,4 @@
-//! What happens, as it happens, by server-sent events.
+//! The route that streams broker events as server-sent events.
 // whatwg html: server-sent events
 
 use std::convert::Infallible;
@@ -26,13 +26,13 @@ pub(super) fn paths() -> Paths {
     Paths::new().route("/events", get(events).returns::<EventShape>())
 }
 
-/// A sign of life, so that nobody on the way takes the connection for dead.
+/// The interval of keep-alive comments, which stop proxies from closing an idle stream.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
 
-/// How often a quiet stream checks that its user still exists.
+/// How often an idle stream checks that its user still exists.
 const USER_CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Who listens, and to what.
+/// One client's event stream, with its caller and its event type filter.
 struct Listening {
     api: Api,
     caller: Caller,
@@ -69,7 +69,7 @@ async fn events(
 }
 
 impl Listening {
-    /// The next event for this caller; `None` ends the stream.
+    /// Returns the next event for this caller. `None` ends the stream.
     async fn next(&mut self) -> Option<EventShape> {
         loop {
             let heard = tokio::select! {
@@ -121,6 +121,6 @@ fn message(event: &EventShape) -> Message {
     let message = Message::default().event(&event.event);
     message
         .json_data(event)
-        // A shape has string keys and no failing parts.
+        // An event has string keys and infallible fields, so serialization cannot fail.
         .unwrap_or_default()
 }

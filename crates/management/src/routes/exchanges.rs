@@ -1,4 +1,4 @@
-//! Exchanges.
+//! Routes for exchanges.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -50,7 +50,7 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-/// The exchanges of a vhost by name.
+/// Returns the exchanges of a vhost, sorted by name.
 fn sorted(vhost: &Vhost) -> Vec<Arc<ExchangeRecord>> {
     let mut records: Vec<_> = vhost
         .exchanges()

@@ -1,7 +1,7 @@
-//! Feature flags and deprecated features: what tools ask before they use something.
+//! Routes for feature flags and deprecated features, which tools check before they use a feature.
 //!
-//! This broker has no nodes of mixed releases to protect, so every flag is on; the names are those
-//! that clients look for.
+//! Feature flags control nothing in this broker, so every flag is reported as enabled. The names
+//! are those that clients look for.
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -29,7 +29,7 @@ pub(super) fn paths() -> Paths {
 
 const PRESENT: &str = "Listed for compatibility with RabbitMQ; has no effect";
 
-/// Name, what it stands for, whether a release without it is no longer possible.
+/// The name and description of each flag, and whether it is required.
 // rabbitmq: feature flags that clients ask for
 const FLAGS: [(&str, &str, bool); 33] = [
     (
@@ -75,7 +75,7 @@ const FLAGS: [(&str, &str, bool); 33] = [
         "Vhosts have a description, tags and a default queue type",
         true,
     ),
-    // Nothing here goes by these; tools look whether they are on before they go on.
+    // This broker does not use the following flags, but tools check that they are enabled.
     ("classic_mirrored_queue_version", PRESENT, true),
     ("direct_exchange_routing_v2", PRESENT, true),
     ("feature_flags_v2", PRESENT, true),
@@ -125,7 +125,7 @@ async fn enable(_: Administrator, Path(name): Path<String>) -> Result<StatusCode
     }
 }
 
-/// Name, phase, and what it is.
+/// The name, deprecation phase and description of each deprecated feature.
 // rabbitmq: deprecated features
 const DEPRECATED: [(&str, &str, &str); 6] = [
     (

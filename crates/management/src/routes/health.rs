@@ -1,4 +1,4 @@
-//! Health checks: 200 with `ok`, or 503 with the reason.
+//! Routes for health checks. Each returns 200 with `ok`, or 503 with the reason.
 
 use axum::Json;
 use axum::extract::State;
@@ -84,14 +84,15 @@ pub(super) fn answer(health: Health) -> Response {
     (status, Json(health)).into_response()
 }
 
-/// Checks that this broker passes whenever it answers: it serves every vhost, and takes no part of
-/// itself out of service.
+/// Serves checks that pass whenever the broker responds: a vhost, or any other component, cannot be
+/// down on its own.
 async fn all_well(_: Caller) -> Response {
     answer(Health::ok())
 }
 
-/// The same, for load balancers, which have no login.
-// rabbitmq: these, `ready-to-serve-clients` and `reached-target-cluster-size` ask for none
+/// Like [`always_ok`], for load balancers, which do not log in.
+// rabbitmq: this check, `is-in-service`, `ready-to-serve-clients` and `reached-target-cluster-size`
+// need no login
 async fn serves() -> Response {
     answer(Health::ok())
 }
@@ -103,7 +104,7 @@ async fn in_service(State(api): State<Api>) -> Response {
     })
 }
 
-// rabbitmq: the old check of a node, in Erlang's words
+// rabbitmq: the legacy node health check, with alarms formatted as Erlang terms
 async fn node_well(_: Caller, State(api): State<Api>) -> Response {
     let alarms = own_alarms(&api).into_iter();
     let alarms: Vec<String> = alarms
@@ -155,7 +156,7 @@ fn no_alarms(alarms: Vec<Alarm>, reason: &str) -> Response {
     })
 }
 
-/// Whether all nodes that the configuration names are there.
+/// Checks that all nodes of the cluster are reachable.
 async fn cluster_size(State(api): State<Api>) -> Response {
     let nodes = api.broker().cluster_nodes();
     let up = nodes.iter().filter(|node| node.is_up).count();
@@ -193,7 +194,7 @@ async fn ready(State(api): State<Api>) -> Response {
     })
 }
 
-/// Whether quorum queues or the metadata store would lose their majority if this node stopped.
+/// Fails if quorum queues or the metadata store would lose their majority if this node stopped.
 async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
     let Some(here) = api.broker().cluster_node() else {
         return answer(Health {
@@ -204,7 +205,7 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
     let mut critical = Vec::new();
     for (group, record) in super::quorum::one_of_each_group(&api) {
         let members = api.broker().members_of(record.id).await;
-        // One that is still catching up elects nobody.
+        // A member that is still catching up does not vote.
         let others = members
             .iter()
             .filter(|member| member.node != here && member.copy.is_some_and(|copy| copy.votes));
@@ -236,7 +237,7 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
     })
 }
 
-/// Quorum queues that are asked for and whose group is as asked for.
+/// Returns the quorum queues that match `wanted` and whose replica group matches `group_is`.
 fn quorum_queues(
     api: &Api,
     wanted: impl Fn(&QueueRecord) -> bool,
@@ -292,7 +293,7 @@ async fn port_listener(
     }))
 }
 
-/// Protocols are separated by commas; names count in any case.
+/// Checks a comma-separated list of protocols. Names are case-insensitive.
 async fn protocol_listener(
     _: Caller,
     Path(wanted): Path<String>,
@@ -327,7 +328,7 @@ async fn protocol_listener(
     })
 }
 
-/// The name under which listeners are listed, for the others that people use.
+/// Maps a protocol's aliases to the name under which its listeners are listed.
 fn known_as(protocol: &str) -> &str {
     match protocol.to_ascii_lowercase().as_str() {
         "amqp091" | "amqp0.9.1" | "amqp0-9-1" => "amqp",
@@ -419,7 +420,7 @@ fn leaders_in(api: &Api, vhost: &str, wanted: impl Fn(&QueueRecord) -> bool) -> 
     Ok(all_led(api, |queue| queue.vhost == vhost && wanted(queue)))
 }
 
-/// Whether each of these queues has a leader.
+/// Checks that each selected quorum queue has a leader.
 fn all_led(api: &Api, wanted: impl Fn(&QueueRecord) -> bool) -> Response {
     let queues = quorum_queues(api, wanted, |group| group.why().is_some());
     answer(match queues.is_empty() {

@@ -1,4 +1,4 @@
-//! Incidents in queues: the last ones, and how often each kind happened.
+//! Routes for incidents in queues: the most recent ones, and a count for each kind.
 
 use axum::Json;
 use axum::extract::State;
@@ -53,7 +53,7 @@ async fn in_vhost(
     answer(&api, &query, |incident| incident.vhost == vhost)
 }
 
-/// Also of a queue that is gone: what happened, happened.
+/// Lists a queue's incidents, even if the queue has since been deleted.
 async fn in_queue(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
@@ -67,7 +67,7 @@ async fn in_queue(
     })
 }
 
-/// The last ones first: the list is long, and who looks wants to know what happens now.
+/// Responds with the newest incidents first, because the list is long and those matter most.
 fn answer(api: &Api, query: &ListQuery, is_wanted: impl Fn(&Incident) -> bool) -> Result<Response> {
     let mut incidents = api.broker().recent_incidents();
     incidents.retain(is_wanted);

@@ -1,4 +1,4 @@
-//! Limits of vhosts and users.
+//! Routes for the limits of vhosts and users.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -155,7 +155,7 @@ async fn set_of_user(
     Ok(StatusCode::NO_CONTENT)
 }
 
-// rabbitmq: limits of users are refused in other words than those of virtual hosts
+// rabbitmq: the error text for a user limit differs from that for a vhost limit
 fn in_words_for_users(refusal: Refusal) -> ApiError {
     match refusal {
         Refusal::InvalidLimit { why } => {

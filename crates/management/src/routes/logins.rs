@@ -1,5 +1,5 @@
-//! Logins: how many were tried, and hashes of passwords for those who write definitions. Resets of
-//! statistics.
+//! Routes for logins, authentication attempts and password hashing, and for the effective
+//! configuration and statistics resets.
 
 use auth::{HashedPassword, HashingAlgorithm};
 use axum::Json;
@@ -42,7 +42,8 @@ pub(super) fn paths() -> Paths {
         .route("/reset/{node}", on_delete(reset_node_statistics))
 }
 
-/// Tells tools on this machine where the operator key is. Needs no login, since the key replaces one.
+/// Returns the location of the operator key file to local tools. Needs no login, since the key
+/// replaces one.
 async fn operator_key_file(
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
     headers: HeaderMap,
@@ -84,7 +85,7 @@ async fn attempts(
     Ok(Json(attempts.into()))
 }
 
-/// Attempts are not kept by address.
+/// Returns an empty list, because attempts are not tracked by source address.
 async fn attempts_by_source(
     _: Monitor,
     Path(node): Path<String>,
@@ -100,7 +101,7 @@ async fn reset(_: Monitor, Path(node): Path<String>, State(api): State<Api>) -> 
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Forgets samples; the counters themselves go on.
+/// Discards the samples. The counters themselves are not reset.
 async fn reset_statistics(_: Administrator, State(api): State<Api>) -> StatusCode {
     api.statistics().lock().reset();
     StatusCode::NO_CONTENT
@@ -121,7 +122,7 @@ async fn hash_password(_: Administrator, Path(password): Path<String>) -> Json<V
     Json(json!({"ok": hash.to_string()}))
 }
 
-/// A login from a form: the token that later requests carry.
+/// Handles the login form, and returns the token for later requests.
 // rabbitmq: POST /api/login
 async fn login(
     State(api): State<Api>,
@@ -147,19 +148,18 @@ async fn login(
     })))
 }
 
-/// Nothing is kept of a login, so there is nothing to forget.
+/// Does nothing, because the server keeps no login sessions.
 async fn log_out() -> StatusCode {
     StatusCode::NO_CONTENT
 }
 
-/// What a form of a login holds.
 #[derive(Deserialize)]
 struct LoginForm {
     username: String,
     password: String,
 }
 
-/// A form is written like a query.
+/// Parses a URL-encoded form, which has the same syntax as a query string.
 fn parsed(body: &[u8]) -> Result<LoginForm> {
     let wrong = || {
         ApiError::bad_request(
@@ -172,7 +172,7 @@ fn parsed(body: &[u8]) -> Result<LoginForm> {
     Ok(form)
 }
 
-/// What the operator wrote, with defaults and overrides; secrets are masked.
+/// Returns the configuration with defaults and overrides applied, and with secrets masked.
 async fn effective_settings(_: Administrator, State(api): State<Api>) -> Json<Value> {
     Json(api.options().settings.clone())
 }

@@ -1,4 +1,5 @@
-//! Publishing and getting single messages, for people who look what is going on.
+//! Routes for publishing and getting individual messages, intended for troubleshooting. Submodules
+//! add peeking and moving.
 
 mod filter;
 pub(crate) mod forward;
@@ -87,7 +88,7 @@ async fn publish(
     Ok(Json(Routed { routed: routed? }))
 }
 
-/// The vhost of a path, for operations that open a session in it.
+/// Checks that the vhost exists and that the caller may open a session in it. Returns its name.
 fn enter(api: &Api, caller: &Caller, vhost: &str) -> Result<VhostName> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
@@ -116,7 +117,7 @@ fn take_payload(body: &mut Body) -> Result<Vec<u8>> {
     }
 }
 
-/// What becomes of a message after it was looked at.
+/// How a fetched message is settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AckMode {
     Ack,
@@ -141,7 +142,7 @@ impl AckMode {
     }
 }
 
-/// Most messages that one request gets: each is answered whole.
+/// The maximum number of messages per request. The whole response is built in memory.
 const GET_COUNT_MAX: u64 = 10_000;
 /// A message in a response exists as its content, as a JSON value and as text.
 const RESPONSE_COPIES: usize = 3;
@@ -152,7 +153,7 @@ fn shown_bytes(view: &MessageView<'_>, truncate: usize) -> usize {
     view.body.len().min(truncate) + PROPERTY_GROWTH * view.properties.len()
 }
 
-/// What a get asks for.
+/// The parsed body of a get request.
 struct Wanted {
     count: u64,
     mode: AckMode,
@@ -174,7 +175,8 @@ impl Wanted {
         };
         Ok(Self {
             count: match is_negative(body.get("count")) {
-                // rabbitmq: it counts down until there is none left
+                // rabbitmq: a negative count never reaches zero, so it fetches until the queue is
+                // empty
                 true => GET_COUNT_MAX,
                 false => number(body, "count")?
                     .unwrap_or_default()
@@ -197,7 +199,7 @@ fn is_negative(number: Option<&Value>) -> bool {
     number.is_some_and(|number: i64| number < 0)
 }
 
-/// A number, also as a string of digits.
+/// Returns an integer field, which may also be written as a string of digits.
 fn number(body: &Body, key: &str) -> Result<Option<u64>> {
     let number = match body.get(key) {
         None => return Ok(None),
@@ -243,7 +245,7 @@ async fn get_messages(
     Ok(Json(messages?))
 }
 
-/// Gets all first and settles them afterwards, so that none is got twice.
+/// Fetches all messages before it settles any, so that a requeued message is not fetched twice.
 async fn take(
     client: &mut InternalClient,
     queue: &QueueName,
@@ -286,7 +288,8 @@ async fn take(
     Ok(messages)
 }
 
-/// In the order of delivery: quorum queues keep what returns in the order in which it comes.
+/// Settles in delivery order, because quorum queues keep requeued messages in the order in which
+/// they are requeued.
 fn settle(client: &mut InternalClient, tags: &[u64], mode: AckMode) -> Result<(), Refusal> {
     let channel = client.channel();
     for tag in tags {
@@ -317,8 +320,9 @@ fn content(view: &MessageView<'_>, truncate: usize, as_base64: bool) -> MessageC
     }
 }
 
-/// Declares nothing: a queue of the name that the old test used may be somebody's.
-// rabbitmq: aliveness-test only looks whether the vhost is there
+/// Serves the aliveness test. It declares nothing, because an application may use the queue name of
+/// the original test.
+// rabbitmq: aliveness-test only checks that the vhost exists
 async fn aliveness(
     caller: Caller,
     Path(vhost): Path<String>,

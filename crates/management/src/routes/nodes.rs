@@ -1,4 +1,4 @@
-//! Nodes: what the process uses of its machine, and whether it is in service.
+//! Routes for nodes: resource usage, alarm thresholds and maintenance mode.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
     query.answer_whole(nodes, Value::clone)
 }
 
-/// This node.
+/// Renders this node.
 pub(crate) fn shown(api: &Api, query: &ListQuery) -> Value {
     let mut shown = render::json(&node(api, Histories::of(query)));
     let options = api.options();
@@ -68,7 +68,7 @@ pub(crate) fn shown(api: &Api, query: &ListQuery) -> Value {
     shown
 }
 
-/// What is known of a node that does not answer.
+/// Renders the little that is known about a node that does not respond.
 fn without_a_word(node: &ClusterNodeView) -> Value {
     json!({
         "name": node.name,
@@ -86,7 +86,7 @@ fn check_node(api: &Api, name: &str) -> Result<()> {
     }
 }
 
-/// Takes the node out of service and back, or its listeners alone.
+/// Drains or revives the node, or suspends or resumes only its listeners.
 async fn act(
     _: Administrator,
     Path(name): Path<String>,
@@ -132,14 +132,14 @@ async fn one(
     Ok(query.answer_one(shown))
 }
 
-/// Parts that RabbitMQ's tools look for among the plugins; here they are built in.
+/// Plugins that RabbitMQ's tools look for. Their features are built into this broker.
 const BUILT_IN: [&str; 3] = [
     "rabbitmq_management",
     "rabbitmq_management_agent",
     "rabbitmq_prometheus",
 ];
 
-/// Seconds after which a silent node counts as down.
+/// The reported `net_ticktime`: seconds after which an unresponsive node counts as down.
 const NET_TICK_S: u64 = 60;
 
 fn node(api: &Api, histories: Histories) -> Node {
@@ -220,8 +220,8 @@ fn node(api: &Api, histories: Histories) -> Node {
     }
 }
 
-/// Counters of RabbitMQ's runtime and files that have nothing to count here. Tools that decode
-/// strictly want to see them.
+/// Erlang runtime and file I/O counters that do not apply to this broker. They are reported as 0,
+/// because tools that decode strictly require them.
 const WITHOUT_COUNT: [&str; 16] = [
     "context_switches",
     "gc_bytes_reclaimed",
@@ -272,7 +272,7 @@ async fn memory(
     Ok(Json(Memory { memory }))
 }
 
-/// Until the next start, as what is set at run time elsewhere.
+/// Overrides the alarm thresholds. As in RabbitMQ, the change does not survive a restart.
 // rabbitmqctl: set_vm_memory_high_watermark, set_disk_free_limit
 async fn set_alarm_limits(
     Administrator(caller): Administrator,
@@ -315,7 +315,7 @@ fn limit_of(bytes: Option<u64>, share: Option<f64>) -> Result<Option<u64>> {
     Ok(Some((total as f64 * share) as u64))
 }
 
-/// Percentages, rounded up.
+/// Returns the memory breakdown in percent, rounded up.
 async fn relative_memory(
     _: Monitor,
     Path(name): Path<String>,

@@ -1,5 +1,5 @@
-//! A description of the API, written from the table of paths that is served and from the shapes
-//! that are answered, so that it cannot tell of anything else.
+//! Generates the OpenAPI document from the route table and the response types, so that it describes
+//! only what is served.
 // openapi 3.1.0
 
 use axum::Json;
@@ -17,13 +17,13 @@ pub(super) fn paths() -> Paths {
     Paths::new().route("/openapi.json", get(document))
 }
 
-/// Needs no login: it says what everybody may know.
+/// Serves the document. It needs no login, because it contains nothing private.
 async fn document(State(api): State<Api>) -> Json<Value> {
     let options = api.options();
     Json(describe(&options.product_name, &options.product_version))
 }
 
-/// Parameters of every list that can be had by pages.
+/// The query parameters of every paginated list.
 const PAGING: &[QueryParameter] = &[
     QueryParameter {
         name: "page",
@@ -67,7 +67,7 @@ const PAGING: &[QueryParameter] = &[
     },
 ];
 
-/// The whole document.
+/// Builds the OpenAPI document.
 fn describe(product: &str, version: &str) -> Value {
     let mut generator = schemars::generate::SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into())
@@ -165,7 +165,7 @@ fn operation(
     described
 }
 
-/// Method and path in one word, the same in every version.
+/// Builds an `operationId` from the method and the path, so that it is stable across versions.
 fn operation_id(method: &str, path: &str) -> String {
     let words = path.split(|character: char| !character.is_ascii_alphanumeric());
     let words = words.filter(|word| !word.is_empty());

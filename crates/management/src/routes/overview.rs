@@ -1,4 +1,4 @@
-//! The cluster as a whole: overview, its name, and who asks.
+//! Routes for the cluster overview, the cluster name and the current user.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ fn shown(caller: &Caller, api: &Api, histories: Histories) -> Overview {
     let options = api.options();
     let sees_nodes = caller.is_monitor();
     let (object_totals, counts) = totals(caller, api);
-    // One look at the metadata at a time: a second one within the first could wait for ever.
+    // Release the metadata lock before the calls below take it again. A nested read could deadlock.
     let default_queue_kind = api.broker().metadata().defaults().queue_kind;
     Overview {
         management_version: options.rabbitmq_version.clone(),
@@ -112,7 +112,7 @@ fn cluster_tags(api: &Api) -> Value {
     }
 }
 
-/// Connections of this node and their channels, of one user or all.
+/// Counts this node's connections and channels, for one user or for all.
 pub(crate) fn client_totals(api: &Api, user: Option<&str>) -> Value {
     let connections = api.broker().connections().into_iter();
     let own = connections.filter(|view| user.is_none_or(|user| view.user().as_str() == user));
@@ -120,7 +120,8 @@ pub(crate) fn client_totals(api: &Api, user: Option<&str>) -> Value {
     json!({"connections": channels.len(), "channels": channels.iter().sum::<usize>()})
 }
 
-/// What the caller may see of the vhosts, counted; clients are those of this node.
+/// Counts the objects and messages in the vhosts that the caller may see. Connections and channels
+/// are those of this node only.
 fn totals(caller: &Caller, api: &Api) -> (ObjectTotals, QueueCounts) {
     let mut counts = QueueCounts::default();
     let mut objects = ObjectTotals::default();
@@ -155,7 +156,8 @@ fn add_clients(objects: &mut ObjectTotals, clients: &Value) {
     objects.channels += count("channels");
 }
 
-/// Of the whole node for those who see all of it, else of the vhosts that the caller sees.
+/// Returns the node's message counters for a monitoring user, and otherwise the sum over the vhosts
+/// that the caller may see.
 fn message_stats(caller: &Caller, api: &Api, histories: Histories) -> MessageStats {
     let (by_vhost, total) = api.broker().traffic();
     if caller.is_monitor() {
@@ -194,7 +196,7 @@ fn queue_totals(
     }
 }
 
-/// Exchange types that can be declared.
+/// Returns the exchange types that can be declared.
 pub(super) fn exchange_types() -> Vec<ExchangeType> {
     let of = |name: &str, description: &str| ExchangeType {
         name: name.into(),
@@ -251,7 +253,8 @@ pub(super) fn listeners(api: &Api) -> Vec<Listener> {
     api.listeners().iter().map(shown).collect()
 }
 
-/// The HTTP listeners; with the node's name where answers speak of several.
+/// Returns the HTTP listeners. `with_node` adds the node name, for responses that can cover several
+/// nodes.
 pub(super) fn contexts(api: &Api, with_node: bool) -> Vec<Context> {
     let http = api
         .listeners()
@@ -296,7 +299,7 @@ async fn version(State(api): State<Api>) -> Json<String> {
     Json(api.options().rabbitmq_version.clone())
 }
 
-/// Kept for tools that ask: pages have no extensions.
+/// Returns an empty list for compatibility. The web UI has no extensions.
 async fn extensions(_: Caller) -> Json<Vec<BTreeMap<String, String>>> {
     Json(Vec::new())
 }

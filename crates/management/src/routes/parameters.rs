@@ -1,6 +1,6 @@
-//! Runtime parameters, and those of the whole cluster.
+//! Routes for runtime parameters and global parameters.
 //!
-//! Limits of vhosts and operator policies are parameters as well, as RabbitMQ's tools see them:
+//! As in RabbitMQ, vhost limits and operator policies also appear as parameters, with the
 //! components `vhost-limits` and `operator_policy`.
 
 use axum::extract::State;
@@ -48,7 +48,7 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-/// All parameters of a vhost.
+/// Returns all parameters of a vhost, including its limits and operator policies.
 fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
     let parameter = |component: &str, name: &str, value| Parameter {
         value,
@@ -160,7 +160,7 @@ async fn put(
         .term("value")?
         .ok_or_else(|| ApiError::missing(&["value"]))?;
     match component.as_str() {
-        // rabbitmq: policies have paths of their own
+        // rabbitmq: policies have their own routes
         POLICY => Err(ApiError::bad_request(
             "policies may not be set using this method",
         )),

@@ -1,4 +1,4 @@
-//! What users may do in vhosts, and with the keys of exchanges.
+//! Routes for permissions and topic permissions.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -136,7 +136,7 @@ async fn topics_of_exchange(
     })
 }
 
-/// A user's topic permissions in a vhost; none at all is a missing object.
+/// Responds with a user's topic permissions in a vhost, or with 404 if there are none.
 fn topic_list(
     api: &Api,
     query: &ListQuery,
@@ -197,7 +197,7 @@ async fn set_topic(
     if !exists {
         return Err(ApiError::bad_request(json!(["no_such_exchange", exchange])));
     }
-    // rabbitmq: created is who had no topic permission in the vhost at all
+    // rabbitmq: the status is 201 only if the user had no topic permission in the vhost before
     let had_any = {
         let metadata = api.broker().metadata();
         let mut all = metadata.topic_permissions();

@@ -1,4 +1,4 @@
-//! Policies and operator policies.
+//! Routes for policies and operator policies.
 
 use axum::extract::State;
 use axum::http::StatusCode;

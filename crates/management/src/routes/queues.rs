@@ -1,4 +1,4 @@
-//! Queues.
+//! Routes for queues.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ pub(super) fn paths() -> Paths {
         .route("/queues/{vhost}/{queue}/actions", post(act))
 }
 
-/// The queues of a vhost by name.
+/// Returns the queues of a vhost, sorted by name.
 fn sorted(vhost: &Vhost) -> Vec<Arc<QueueRecord>> {
     let mut records: Vec<_> = vhost.queues().cloned().collect();
     records.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -129,7 +129,7 @@ fn answer(
     )
 }
 
-/// The value of a field that lists are often sorted by, without showing the whole queue.
+/// Returns the value of a common sort field without rendering the whole queue.
 fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
     let counts = || api.broker().queue_counts(record.id).unwrap_or_default();
     Some(match field {
@@ -168,7 +168,7 @@ fn shown(api: &Api, record: &Arc<QueueRecord>, detail: QueueDetail, histories: H
     ))
 }
 
-/// The queue that a path names.
+/// Returns the named queue, if the caller has access to its vhost.
 pub(super) fn find(
     api: &Api,
     caller: &Caller,
@@ -300,8 +300,8 @@ async fn purge(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// There is no action that a queue knows.
-// rabbitmq: `sync` and `cancel_sync` went with mirrored queues
+/// Rejects every action, because queues support none.
+// rabbitmq: `sync` and `cancel_sync` were removed with mirrored queues
 async fn act(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,

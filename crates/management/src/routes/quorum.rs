@@ -1,7 +1,8 @@
-//! Replica groups: the members of quorum queues, who leads, and changes of both.
+//! Routes for the members and leaders of quorum queues.
 //!
-//! The paths are RabbitMQ's, but for the leader of one queue, which has none there. Queues share
-//! groups: what changes one queue's members changes those of its whole group.
+//! The paths are RabbitMQ's, except for the leadership transfer of one queue, which RabbitMQ does
+//! not have. Queues share replica groups, so changing one queue's members changes those of every
+//! queue in its group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ async fn status(
     Ok(query.answer_whole(shown, Value::clone))
 }
 
-/// A member under the names of `rabbitmq-queues quorum_status`.
+/// Renders a member with the column names of `rabbitmq-queues quorum_status`.
 fn shown(api: &Api, record: &QueueRecord, member: &MemberView, has_leader: bool) -> Value {
     let state = match (member.copy, member.leads) {
         (None, _) => "noproc",
@@ -118,7 +119,7 @@ fn shown(api: &Api, record: &QueueRecord, member: &MemberView, has_leader: bool)
     shown
 }
 
-/// The only member, where there is one node.
+/// Renders the only member of a queue on a standalone node.
 fn alone(api: &Api, record: &QueueRecord, log: Option<LogView>) -> Value {
     let mut shown = json!({
         "Node Name": api.node(),
@@ -136,13 +137,13 @@ fn alone(api: &Api, record: &QueueRecord, log: Option<LogView>) -> Value {
     shown
 }
 
-/// The node that a body or a path names.
+/// Resolves a node name from a body or a path to the node's number.
 fn node(api: &Api, name: &str) -> Result<u64> {
     let number = api.node_number(name);
     number.ok_or_else(|| ApiError::bad_request("Node is not a cluster member"))
 }
 
-/// Whether this is the name of the only node, which has a copy of every queue already.
+/// Returns whether `name` is this node and it is standalone, so that it already hosts every queue.
 fn is_only_node(api: &Api, name: &str) -> bool {
     api.broker().cluster_node().is_none() && name == api.node()
 }
@@ -212,7 +213,8 @@ async fn transfer_leader(
     outcome(done, StatusCode::NO_CONTENT)
 }
 
-/// One queue of each replica group that has any, by the group's number: its members are those of all the others.
+/// Returns one queue of each replica group that has any, by group number. All queues of a group
+/// have the same members.
 pub(super) fn one_of_each_group(api: &Api) -> BTreeMap<u32, Arc<QueueRecord>> {
     let mut firsts = BTreeMap::new();
     for record in api
@@ -229,7 +231,7 @@ pub(super) fn one_of_each_group(api: &Api) -> BTreeMap<u32, Arc<QueueRecord>> {
     numbered.collect()
 }
 
-/// Makes a node a member of every group, or of those with an even number of members.
+/// Adds a node to every group, or only to groups with an even number of members.
 async fn grow(
     _: Administrator,
     Path(name): Path<String>,
@@ -242,7 +244,7 @@ async fn grow(
     let node = node(&api, &name)?;
     let even_only = body.text("strategy")? == Some("even");
     let broker = api.broker();
-    // Side by side: each group waits for a member to catch up.
+    // Change the groups concurrently, because each waits for its new member to catch up.
     let mut groups = broker.queue_groups();
     groups.retain(|view| {
         !view.members.contains(&node) && (!even_only || view.members.len() % 2 == 0)
@@ -258,7 +260,7 @@ async fn grow(
     Ok(results(&api, join_all(growing).await))
 }
 
-/// Takes a node out of every group.
+/// Removes a node from every group.
 async fn shrink(
     _: Administrator,
     Path(name): Path<String>,
@@ -266,7 +268,8 @@ async fn shrink(
 ) -> Result<axum::Json<Value>> {
     let node = node(&api, &name)?;
     let broker = api.broker();
-    // Side by side: a group that the node leads elects another leader first.
+    // Change the groups concurrently, because each one that the node leads first elects another
+    // leader.
     let mut groups = broker.queue_groups();
     groups.retain(|view| view.members.contains(&node));
     let shrinking = groups.into_iter().map(|view| async move {
@@ -280,7 +283,8 @@ async fn shrink(
     Ok(results(&api, join_all(shrinking).await))
 }
 
-/// Of groups with their sizes. Each goes by the name of one of its queues; one that has none is told if it failed.
+/// Renders the result and the new size of each group, under the name of one of its queues. A group
+/// without queues is listed only if its change failed.
 fn results(api: &Api, changed: Vec<(u32, usize, Result<(), MembersFault>)>) -> axum::Json<Value> {
     let queues = one_of_each_group(api);
     let shown = changed.into_iter().filter_map(|(group, size, done)| {

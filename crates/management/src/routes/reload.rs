@@ -1,4 +1,4 @@
-//! The operator's files: read again, and what they would change.
+//! Routes for reloading the configuration and policy files, and for a dry run of policy files.
 
 use axum::Json;
 use axum::extract::State;
@@ -26,7 +26,7 @@ async fn status(_: Monitor, State(api): State<Api>) -> Result<Response> {
     Ok(Json(door.status()).into_response())
 }
 
-/// 200 with what became of the files, or 400 with what is wrong with them.
+/// Reloads the files. Returns 200 with the status, or 400 with the errors in the files.
 async fn reload(Administrator(caller): Administrator, State(api): State<Api>) -> Result<Response> {
     let door = api.reload_door().ok_or(ApiError::ObjectNotFound)?;
     tracing::info!(user = %caller.user, "reload requested through the HTTP API");
@@ -47,13 +47,13 @@ struct Files {
     defaults: Vec<FileDefaults>,
 }
 
-/// What these policies would do in the place of those that files hold.
+/// Returns the changes that these policies would cause if they replaced the current file policies.
 async fn plan(_: Administrator, State(api): State<Api>, body: RequestBody) -> Result<Response> {
     let body = body.read(LARGE_BYTES_MAX).await?;
     let files: Files =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))?;
     apart(move || {
-        // Not behind the lock: a plan works on a copy of everything.
+        // Plan on a copy of the metadata, so that the lock is not held meanwhile.
         let metadata = api.broker().metadata().clone();
         let plan = metadata.plan_file_policies(&files.policies, &files.defaults)?;
         Ok(Json(render::json(&plan)).into_response())

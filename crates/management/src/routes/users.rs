@@ -1,4 +1,4 @@
-//! Users.
+//! Routes for users.
 
 use auth::{HashedPassword, HashingAlgorithm};
 use axum::extract::State;
@@ -98,8 +98,8 @@ async fn put(
     Ok(put_answer(&outcome))
 }
 
-/// Whether a tag keeps the user from being changed or deleted here. Definitions still change it: that is
-/// how the tag goes again.
+/// Returns whether the user has the tag `protected`, which forbids changing or deleting it through
+/// these routes. A definitions import can still change the user, which is how the tag is removed.
 // rabbitmq: management 4.2, tag `protected`
 fn is_protected(api: &Api, user: &UserName) -> bool {
     let metadata = api.broker().metadata();
@@ -111,7 +111,7 @@ fn protected() -> ApiError {
     ApiError::bad_request("Protected users cannot be modified via the HTTP API")
 }
 
-/// The tags that the body says; old tools say `administrator` with a truth value.
+/// Returns the tags in the body. Older tools send a boolean `administrator` field instead.
 // rabbitmq: management, PUT of a user
 fn tags(body: &Body) -> Result<Vec<Box<str>>> {
     match (body.term("tags")?, body.get("administrator")) {
@@ -122,8 +122,8 @@ fn tags(body: &Body) -> Result<Vec<Box<str>>> {
     }
 }
 
-/// The stored form of what the body says, and the name of its hash. Without a password nobody
-/// logs in with one.
+/// Returns the password hash to store and the name of its algorithm. Without a password the hash is
+/// empty, which disables password login.
 fn credentials(body: &Body) -> Result<(Box<str>, Box<str>)> {
     let named = body.text("hashing_algorithm")?;
     let algorithm = match named {
@@ -173,7 +173,7 @@ async fn bulk_delete(
     let Some(Value::Array(users)) = body.get("users") else {
         return Err(ApiError::bad_request("users must be an array of names"));
     };
-    // rabbitmq: names of nobody and of protected users are passed over
+    // rabbitmq: unknown and protected users are skipped
     for user in users.iter().filter_map(Value::as_str).map(UserName::new) {
         if !is_protected(&api, &user) {
             api.apply(MetadataChange::DeleteUser { user }).await?;
@@ -212,7 +212,7 @@ async fn topic_permissions(
     Ok(query.answer_whole(rows.collect(), render::json))
 }
 
-/// Queues are not kept with who declared them.
+/// Returns an empty list for any existing user. Listing queues by owner is not implemented.
 async fn queues(
     _: Administrator,
     Path(user): Path<String>,

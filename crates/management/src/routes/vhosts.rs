@@ -1,4 +1,4 @@
-//! Vhosts, their protection from deletion, and lists of what belongs to one.
+//! Routes for vhosts, their deletion protection and their permission lists.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -59,7 +59,7 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
                 let traffic = traffic.get(name).copied().unwrap_or_default();
                 let octets = octets.get(name).copied().unwrap_or_default();
                 let shown = shown(&api, name, (&traffic, &octets), histories);
-                // Deleted while the list was written.
+                // The vhost was deleted while the list was being rendered.
                 shown.unwrap_or_else(|| json!({"name": name.as_str()}))
             },
         )
@@ -115,7 +115,7 @@ async fn put(
             record,
         })
         .await?;
-    // rabbitmq: who creates a vhost over HTTP may use it
+    // rabbitmq: a user who creates a vhost over HTTP gets access to it
     if let Some(user) = caller.broker_user().filter(|_| outcome.created()) {
         let everything = || Box::from(".*");
         api.apply(MetadataChange::SetPermission {
@@ -130,11 +130,11 @@ async fn put(
     Ok(put_answer(&outcome))
 }
 
-/// Description, tags and queue type are replaced; tracing stays unless it is given. Protection has paths of
-/// its own.
+/// Builds the record for a `PUT`. Description, tags and default queue type are replaced. Tracing is
+/// kept unless it is given. Deletion protection is kept, because it has its own routes.
 // rabbitmq: PUT /api/vhosts
 fn record(body: &Body, current: Option<&VhostRecord>) -> Result<VhostRecord> {
-    // rabbitmq: its own pages write it as one word
+    // rabbitmq: its web UI sends the field name without underscores
     let default_queue_type = match body.text("default_queue_type")? {
         None => body.text("defaultqueuetype")?,
         named => named,
@@ -251,7 +251,7 @@ async fn unprotect(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Vhosts of this broker are always started.
+/// Only validates the request, because vhosts of this broker are always running.
 async fn start(
     _: Administrator,
     Path((vhost, node)): Path<(String, String)>,

@@ -1,4 +1,4 @@
-//! The web interface: files that are part of the program. What they show they ask the HTTP API for.
+//! Serves the web UI from files embedded in the program. The UI gets its data from the HTTP API.
 
 use axum::Router;
 use axum::http::header;
@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use crate::methods::get;
 use crate::state::Api;
 
-/// Nothing from elsewhere is loaded, and nobody frames the pages.
+/// The content security policy: no resources from other origins, and no embedding in frames.
 const SECURITY: &str =
     "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
@@ -44,8 +44,8 @@ const FILES: &[(&str, &str, &str)] = files![
     "table.js": SCRIPT,
 ];
 
-/// They are served below this prefix. The front page asks for its files beside itself, so behind one its address has to
-/// say that it is in a folder.
+/// Returns the routes of the UI, which the caller nests under `prefix`. The start page loads its
+/// files by relative URLs, so with a prefix it redirects to `index.html` inside that directory.
 pub(super) fn paths(prefix: &str) -> Router<Api> {
     let elsewhere = (!prefix.is_empty()).then(|| format!("/{prefix}/index.html"));
     let front_page = async move || match elsewhere {

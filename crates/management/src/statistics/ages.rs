@@ -1,18 +1,19 @@
-//! How old the oldest message of a queue is, without a time in every message.
+//! Estimates the age of a queue's oldest message without storing a timestamp in every message.
 //!
-//! Each pass notes how far a queue's numbers had come. A message that is still there was there
-//! already when the note with its number or a higher one was taken: it is at least that old, and
-//! at most one pass older. Notes are thinned out when there are many, the recent ones stay close.
+//! Each sampling pass records a *point*: the queue's newest entry number and the time. A message
+//! was already in the queue at the first point whose number is at least its own. It is therefore at
+//! least that old, and at most one pass older. When a queue has too many points, the older ones are
+//! thinned out. That widens the error for old messages and keeps recent ages precise.
 
 use std::collections::{HashMap, VecDeque};
 
 use broker::observe::QueueEnds;
 use broker_core::metadata::QueueId;
 
-/// Notes kept of one queue; 16 bytes each.
+/// The maximum number of points per queue. Each takes 16 bytes.
 const NOTES_MAX: usize = 64;
 
-/// Notes of all queues that have messages.
+/// The timelines of all queues that have messages.
 #[derive(Debug, Default)]
 pub(crate) struct Ages {
     queues: HashMap<QueueId, Notes>,
@@ -21,7 +22,7 @@ pub(crate) struct Ages {
 
 #[derive(Debug, Default)]
 struct Notes {
-    /// Number of the newest message, and when it was seen; oldest note first.
+    /// Pairs of the newest entry number and the time at which it was seen, oldest first.
     notes: VecDeque<(u64, u64)>,
     pass: u64,
 }
@@ -44,8 +45,8 @@ impl Ages {
         self.queues.retain(|_, notes| notes.pass == pass);
     }
 
-    /// Since when the message of this number has been there at the latest; `None` when it came
-    /// after the last pass.
+    /// Returns a time at which the message with this entry number was already in the queue; `None`
+    /// if it arrived after the last pass.
     pub(crate) fn since_ms(&self, queue: QueueId, entry: u64) -> Option<u64> {
         let notes = &self.queues.get(&queue)?.notes;
         let at = notes.partition_point(|(newest, _)| *newest < entry);
@@ -55,7 +56,7 @@ impl Ages {
 
 impl Notes {
     fn note(&mut self, at_ms: u64, ends: QueueEnds) {
-        // Notes of messages that are all gone say nothing any more.
+        // Drop the points whose messages have all left the queue.
         while self
             .notes
             .front()
@@ -75,8 +76,8 @@ impl Notes {
         }
     }
 
-    /// Drops every other note of the older half. The very first one stays: it is the oldest
-    /// message's.
+    /// Drops every second point in the older half. The first point is kept, because it dates the
+    /// oldest message.
     fn thin(&mut self) {
         let half = self.notes.len() / 2;
         let mut at = 0;

@@ -13,11 +13,12 @@ use super::{Statistics, churn_values, message_values, traffic_values};
 use crate::process::Process;
 use crate::time::now_ms;
 
-/// One pass. What costs locks is looked at first, so that readers of the statistics never wait
-/// for the broker.
+/// Runs one sampling pass. It reads the broker before it locks the statistics, so that their
+/// readers never wait for the broker's locks.
 pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statistics>) {
     let at_ms = now_ms();
-    // Before the counts, so that those of an old vhost never pass for a new one's.
+    // Read before the counters, so that a deleted vhost's counts are never attributed to its
+    // successor.
     let generations = broker.vhost_generations();
     let look = Look::at(broker, data_dir);
     let mut statistics = statistics.lock();
@@ -75,9 +76,9 @@ pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statis
 /// The values of one pass.
 struct Look {
     queues: Vec<(QueueId, [u64; 14])>,
-    /// Those whose values are all zero, which may be thousands.
+    /// The queues whose values are all zero, of which there may be thousands.
     unused_queues: Vec<QueueId>,
-    /// Of those that have messages.
+    /// The oldest and newest entry numbers of each queue that has messages.
     ends: Vec<(QueueId, QueueEnds)>,
     channels: Vec<(u64, [u64; 14])>,
     connections: Vec<(ConnectionId, [u64; 2])>,

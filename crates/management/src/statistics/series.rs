@@ -20,7 +20,7 @@ impl<const N: usize> Default for Series<N> {
     }
 }
 
-/// How much of the past a query asks for, in milliseconds.
+/// The range of past samples that a query requests: their maximum age and their spacing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct History {
     pub(crate) age_ms: u64,
@@ -35,7 +35,7 @@ impl<const N: usize> Series<N> {
         self.samples.push_back((at_ms, values));
     }
 
-    /// The sum of some counters, as a series of its own.
+    /// Returns the sum of some counters as a new series.
     pub(crate) fn sum<const M: usize>(&self, counters: [usize; M]) -> Series<1> {
         let summed = self.samples.iter().map(|(at_ms, values)| {
             (
@@ -48,7 +48,7 @@ impl<const N: usize> Series<N> {
         }
     }
 
-    /// Growth a second over the last interval; negative for what can shrink.
+    /// Returns the change per second over the last interval. It is negative if the value decreased.
     pub(crate) fn rate(&self, counter: usize) -> f64 {
         let Some(before) = self.samples.len().checked_sub(2) else {
             return 0.0;
@@ -65,7 +65,7 @@ impl<const N: usize> Series<N> {
         (to[counter] as f64 - from[counter] as f64) / seconds
     }
 
-    /// The rate, and the history if it is asked for.
+    /// Returns the rate, with samples and averages if a history is requested.
     pub(crate) fn details(&self, counter: usize, history: Option<History>) -> Rate {
         let rate = self.rate(counter);
         let Some(history) = history else {
@@ -92,7 +92,8 @@ impl<const N: usize> Series<N> {
         }
     }
 
-    /// Samples no closer than the increment and no older than the age, newest first.
+    /// Returns samples that are at least the increment apart and no older than the age, newest
+    /// first.
     fn history(&self, counter: usize, history: History) -> Vec<Sample> {
         let Some((newest_ms, _)) = self.samples.back() else {
             return Vec::new();
@@ -112,7 +113,7 @@ impl<const N: usize> Series<N> {
                 next_ms = at_ms.saturating_sub(history.increment_ms);
             }
         }
-        // Before it was there it counted nothing: an average over the whole time is asked for.
+        // Pad a young series with zeros, so that averages cover the whole requested range.
         let is_young = self.samples.len() < SAMPLES;
         while is_young && samples.len() < SAMPLES && next_ms >= oldest_ms && next_ms > 0 {
             samples.push(Sample {

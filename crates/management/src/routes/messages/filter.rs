@@ -1,5 +1,5 @@
-//! Which messages of a queue: dead letters by what they died of, where and when, and any message
-//! by its headers.
+//! Filters messages: dead letters by the reason, queue and time of their last dead-lettering, and
+//! any message by its headers.
 
 use amqp::{Properties, Value};
 use management_api::MessageFilter;
@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::list::ListQuery;
 use crate::render;
 
-/// A message's last death, from its header.
+/// The most recent entry of a message's `x-death` header.
 // rabbitmq: x-death, the newest first
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LastDeath {
@@ -43,7 +43,7 @@ impl LastDeath {
     }
 }
 
-/// Whether a message meets every condition that is given.
+/// Returns whether a message meets every condition of the filter.
 pub(super) fn matches(
     filter: &MessageFilter,
     properties: &Properties<'_>,
@@ -63,7 +63,7 @@ pub(super) fn matches(
         let published_ms = properties
             .timestamp()
             .map(|seconds| seconds.saturating_mul(1000));
-        // Of what has no time nobody can say how old it is.
+        // A message without a timestamp has no known age, so it does not match.
         let Some(at_ms) = death.and_then(|death| death.at_ms).or(published_ms) else {
             return false;
         };
@@ -84,7 +84,8 @@ pub(super) fn matches(
     })
 }
 
-/// The filter of a query: `reason`, `died_in`, and any number of `header=name=value`.
+/// Parses a filter from the query parameters `reason`, `died_in` and any number of
+/// `header=name=value`.
 pub(super) fn of_query(query: &ListQuery) -> Result<MessageFilter> {
     let text = |key: &str| query.get(key).map(str::to_owned);
     let mut headers = Map::new();
@@ -93,7 +94,7 @@ pub(super) fn of_query(query: &ListQuery) -> Result<MessageFilter> {
             let reason = serde_json::json!(["not_a_header", pair]);
             return Err(crate::error::ApiError::bad_request(reason));
         };
-        // As typed: JSON where it is some, else text.
+        // Use the value as JSON if it parses, and otherwise as a string.
         let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
         headers.insert(name.to_owned(), value);
     }
@@ -105,7 +106,7 @@ pub(super) fn of_query(query: &ListQuery) -> Result<MessageFilter> {
     })
 }
 
-/// Whether a filter lets everything through.
+/// Returns whether the filter has no conditions.
 pub(super) fn is_open(filter: &MessageFilter) -> bool {
     *filter == MessageFilter::default()
 }

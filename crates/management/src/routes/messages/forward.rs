@@ -1,5 +1,5 @@
-//! Work on the messages of a queue where they lie. It is done by the node that decides in the queue: another one has no
-//! copy, or does not know who holds what.
+//! Runs peek and move operations on the queue's leader. Any other node either has no replica or
+//! does not know which consumer holds which message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,10 @@ use crate::list::ListQuery;
 use crate::peers::{self, Errand, Question, Work};
 use crate::state::Api;
 
-/// Longer than a move is stretched by its rate.
+/// The timeout of a forwarded operation. It exceeds the longest time that a rate-limited move
+/// takes.
 const PATIENCE: Duration = Duration::from_secs(50);
-/// Longest answer that goes over a link.
+/// The largest response body that is sent to another node.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
 /// Runs the operation on this node if it leads the queue, and otherwise forwards it to the leader.
@@ -48,7 +49,7 @@ pub(super) async fn run(operation: Errand, api: Api, query: ListQuery) -> Result
     Ok((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-/// Answers status and body.
+/// Runs an operation that a peer forwarded. Returns the HTTP status and the body as two rows.
 pub(crate) async fn run_for_peer(operation: Errand, api: Api, query: ListQuery) -> Vec<Value> {
     let (head, body) = run_here(operation, api, query)
         .await
@@ -85,7 +86,7 @@ async fn run_here(operation: Errand, api: Api, query: ListQuery) -> Result<Respo
     }
 }
 
-/// The queue, if the caller may read it.
+/// Returns the queue, if the caller has read permission for it.
 fn readable_queue(operation: &Errand, api: &Api) -> Result<Arc<QueueRecord>> {
     let (vhost, queue) = (
         enter(api, &operation.caller, &operation.vhost)?,

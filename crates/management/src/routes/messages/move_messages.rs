@@ -1,8 +1,13 @@
-//! Moving messages to another place, and sending dead letters back: a part of the queue a request.
+//! Routes that move messages to another queue or exchange, or redrive dead letters to their origin.
 //!
-//! A message is held before it is published and settled after its target has confirmed it, so it
-//! is never lost, and is doubled only when the node dies in between. What no queue takes stays.
-//! So does what only some targets take; a repeated move goes to the others only.
+//! One request handles a bounded part of the queue, and the client continues from the `last_entry`
+//! of the report.
+//!
+//! A message is first held in its source queue, so that no consumer can receive it. A copy is then
+//! published, and the original is removed only after every target has confirmed the copy. The
+//! message is therefore never lost, and it is duplicated only if the node fails between the two
+//! steps. A message that no queue accepts stays in the source queue. So does one that only some
+//! targets accept, and a repeated move then publishes it only to the remaining targets.
 
 use axum::Json;
 use axum::extract::State;
@@ -47,15 +52,15 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-/// Messages looked at in one request.
+/// The maximum number of messages examined per request.
 const EXAMINED_MAX: usize = 1_000;
 /// Bytes of messages that are read and moved together.
 const BATCH_BYTES: usize = 4 << 20;
-/// A message exists as it was read, as a copy, and on its way to its target.
+/// A message is in memory three times: as it was read, as a copy, and on its way to its target.
 const BATCH_COPIES: usize = 3;
-/// Messages of a dry run that are shown.
+/// The maximum number of sample messages in a dry run's report.
 const SAMPLES_MAX: usize = 20;
-/// Longest time that a rate may stretch one request to.
+/// The longest time that a rate limit may make one request take.
 const PACE_MAX: Duration = Duration::from_secs(20);
 
 async fn move_messages(
@@ -119,7 +124,7 @@ pub(super) async fn relocate(
         record,
         request,
     };
-    // Whoever asked may hang up: what is held must be settled all the same.
+    // Run in a separate task: held messages must be settled even if the client disconnects.
     let work = tokio::spawn(async move { part.run(&caller).await });
     match work.await {
         Ok(report) => Ok(Json(report?)),
@@ -153,7 +158,7 @@ fn check_target(
     }
 }
 
-/// One part of the work.
+/// The work of one move request.
 struct Part {
     api: Api,
     vhost: VhostName,
@@ -161,7 +166,7 @@ struct Part {
     request: MoveRequest,
 }
 
-/// A message that is to move.
+/// A message that matched the filter, with the copy to publish.
 struct Chosen {
     entry: u64,
     death: Option<LastDeath>,
@@ -174,7 +179,7 @@ impl Part {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
         let request = &part.request;
         let first = request.after.map_or(0, |after| after.saturating_add(1));
-        // A pace is kept by parts that take no longer than a request may.
+        // With a rate limit, list only as many messages as can be moved within `DURATION_MAX`.
         let paced = request.rate.map_or(EXAMINED_MAX, |rate| {
             (rate * PACE_MAX.as_secs_f64()).ceil() as usize
         });
@@ -219,7 +224,7 @@ impl Part {
         Ok(report)
     }
 
-    /// Reads a batch and picks the messages that the filter leaves.
+    /// Reads a batch and selects the ready messages that match the filter.
     fn choose(
         &self,
         batch: Vec<QueuedMessage>,
@@ -269,8 +274,9 @@ impl Part {
         })?
     }
 
-    /// Where a dead letter came from: the queue that it died in, and only that one; when it is
-    /// gone, the exchange it was published to.
+    /// Returns the exchange and routing key for redriving a dead letter. The target is only the
+    /// queue that dead-lettered it. If that queue is deleted, or is the source of the redrive, the
+    /// target is the exchange that the message was published to.
     fn origin(&self, death: &LastDeath, own_key: broker::RoutingKey<'_>) -> (String, Vec<u8>) {
         let metadata = self.api.broker().metadata();
         let vhost = metadata.vhost(&self.vhost);
@@ -321,7 +327,7 @@ fn sample(chosen: &Chosen) -> MoveSample {
     }
 }
 
-/// Answers how many were moved, and how many stay since nobody took them.
+/// Returns how many messages were moved, and how many stay because a target did not accept them.
 async fn move_chosen(
     client: &mut InternalClient,
     queue: QueueId,
@@ -329,7 +335,7 @@ async fn move_chosen(
 ) -> Result<(u64, u64)> {
     let entries: Vec<u64> = chosen.iter().map(|chosen| chosen.entry).collect();
     let held = client.channel().hold_chosen(queue, &entries);
-    // What a consumer got meanwhile is its own.
+    // Skip messages that were delivered to a consumer in the meantime.
     let ours: Vec<&Chosen> = chosen
         .iter()
         .filter(|chosen| held.binary_search(&chosen.entry).is_ok())

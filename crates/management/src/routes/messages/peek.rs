@@ -1,4 +1,4 @@
-//! Messages looked at where they are, and those that are handed out.
+//! Routes that inspect a queue's messages, including unacked ones, without consuming them.
 
 use std::sync::Arc;
 
@@ -37,15 +37,15 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-/// Messages of a peek when the query does not say, and most of them.
+/// The default and the maximum number of messages per peek.
 const PEEK_COUNT_DEFAULT: usize = 10;
 const PEEK_COUNT_MAX: usize = 1_000;
-/// Messages that a peek with a filter looks at.
+/// The maximum number of messages that a filtered peek examines.
 const SIFTED_MAX: usize = 100_000;
-/// Bytes of each body of a peek when the query does not say.
+/// The default number of bytes returned of each message body.
 const PEEK_TRUNCATE_DEFAULT: usize = 64 << 10;
 
-/// Shows messages where they are: nothing is delivered, counted or moved by it.
+/// Lists messages without delivering, counting or moving them.
 async fn peek(
     caller: Caller,
     path: Path<(String, String)>,
@@ -56,7 +56,7 @@ async fn peek(
     forward::run(operation, api, query).await
 }
 
-/// Shows the messages that are handed out, with who has them and since when.
+/// Lists unacked messages, each with its consumer and delivery time.
 async fn unacked(
     caller: Caller,
     path: Path<(String, String)>,
@@ -84,7 +84,7 @@ pub(super) async fn look(
     let count = number("count", PEEK_COUNT_DEFAULT)?.min(PEEK_COUNT_MAX);
     let truncate = number("truncate", PEEK_TRUNCATE_DEFAULT)?;
     let filter = of_query(&query)?;
-    // Reads from disk, and passes over what lies before the offset.
+    // This reads from disk and has to skip the messages before the offset.
     apart(move || {
         let mut page = Page {
             api: &api,
@@ -104,7 +104,7 @@ pub(super) async fn look(
     .await
 }
 
-/// The messages of one response. They are read one at a time, and only their shown part is kept.
+/// The messages of one response. They are read one at a time, and only the truncated form is kept.
 struct Page<'a> {
     api: &'a Api,
     queue: QueueId,

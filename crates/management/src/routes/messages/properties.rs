@@ -1,4 +1,5 @@
-//! Message properties between JSON and the wire, by AMQP's names.
+//! Converts message properties between JSON and their AMQP encoding. JSON keys are the AMQP
+//! property names.
 
 use amqp::{Properties, PropertiesBuilder, Table};
 use broker_core::storable;
@@ -9,15 +10,14 @@ use crate::body::to_term;
 use crate::error::{ApiError, Result};
 use crate::render;
 
-/// The property block that a JSON object stands for. Names that AMQP does not have are passed
-/// over.
+/// Encodes a JSON object as an AMQP property block. Unknown keys are ignored.
 // rabbitmq: publish
 pub(super) fn encode(properties: Option<&Value>) -> Result<Vec<u8>> {
     let nothing = Map::new();
     let fields = match properties {
         None => &nothing,
         Some(Value::Object(fields)) => fields,
-        // An empty block as RabbitMQ itself writes it.
+        // RabbitMQ itself writes empty properties as an empty array.
         Some(Value::Array(elements)) if elements.is_empty() => &nothing,
         Some(other) => return Err(ApiError::bad_request(json!(["not_object", other]))),
     };
@@ -88,7 +88,7 @@ fn has_null(value: &Value) -> bool {
     }
 }
 
-/// A property block as JSON; an empty one is an empty array.
+/// Converts a property block to JSON. An empty block becomes an empty array.
 // rabbitmq: get
 pub(super) fn shown(block: &[u8]) -> Value {
     let properties = Properties::trusted(block);
