@@ -11,7 +11,7 @@ use crate::failure::{EXIT_USAGE, damage_step};
 pub(crate) fn run(dir: &Path) -> ExitCode {
     match broker::accept_loss(dir) {
         Ok(accepted) => {
-            // The work is done, whether or not anybody reads the output.
+            // The operation has succeeded, so a failure to print is ignored.
             let _ = std::io::stdout().write_all(summary(&accepted).as_bytes());
             ExitCode::SUCCESS
         }

@@ -1,6 +1,6 @@
-//! What the system's allocator is taught at the start.
+//! Tunes the system allocator at startup.
 
-/// More than a batch or an outbox takes.
+/// Larger than the buffer of a batch or an outbox.
 const BUFFER_BYTES: usize = 2 << 20;
 
 /// Below this watermark, the freed buffers of a few large messages could raise a memory alarm.
@@ -14,11 +14,12 @@ pub(crate) fn tune(watermark_bytes: Option<u64>) {
     }
 }
 
-/// Lets the allocator keep the buffers of batches. Else it gives them back to the system and asks for them again, with a
-/// fault for each page.
+/// Makes the allocator keep freed batch buffers. Otherwise it returns them to the operating system
+/// and requests them again, at the cost of a page fault per page.
 ///
-/// That of the GNU library keeps twice the largest block that it has seen freed (`mallopt(3)`). Setting the figure
-/// instead would end its learning, and halve the rate of larger messages.
+/// glibc keeps up to twice the size of the largest block that it has seen freed (`mallopt(3)`), so
+/// freeing one large block is enough. Setting the threshold explicitly would disable that
+/// adaptation and halve the throughput of larger messages.
 fn keep_buffers() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(BUFFER_BYTES)));
 }

@@ -1,7 +1,7 @@
-//! The files of definitions that a broker shall hold when it starts.
+//! Imports the configured definitions files at startup.
 //!
-//! Its hash is kept as a parameter of the cluster, so that what was imported is not
-//! imported again over what was changed since.
+//! A hash of the files is stored as a global parameter. With `skip_if_unchanged`, files that were
+//! already imported are skipped, so that they do not overwrite changes made since.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -21,13 +21,13 @@ use crate::wiring;
 // rabbitmq: definitions, skip_if_unchanged
 const HASH_PARAMETER: &str = "imported_definition_hash_value";
 
-/// Why the file is not imported.
+/// Why the definitions cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DefinitionsError {
-    /// The file has faults.
+    /// A file cannot be read or parsed.
     #[error("{0}")]
     File(#[from] SettingsError),
-    /// The rules refuse something in it.
+    /// The broker refuses an object in a file.
     #[error("{path}: {why}; correct the file, or remove it from the configuration")]
     Refused {
         /// The file.
@@ -37,8 +37,8 @@ pub(crate) enum DefinitionsError {
     },
 }
 
-/// Imports a file, or those of a folder by name, unless they were imported already and `skip_if_unchanged`. Answers
-/// whether they were imported now.
+/// Imports a file, or the files of a directory in name order. With `skip_if_unchanged`, does
+/// nothing if the same content was imported last time. Returns whether an import took place.
 pub(crate) async fn import(
     broker: &Broker,
     path: &Path,
@@ -102,7 +102,7 @@ pub(crate) fn check(path: &Path, settings: &Settings) -> Result<Vec<String>, Def
     Ok(dry_run.warnings)
 }
 
-/// The definitions with the files that they come from, and a hash of all.
+/// Returns the definitions of each file with its path, and one hash over all files.
 fn read(path: &Path) -> Result<(Vec<(PathBuf, Definitions)>, String), SettingsError> {
     let mut hash = Sha256::new();
     let mut files = Vec::new();
@@ -121,7 +121,7 @@ fn read(path: &Path) -> Result<(Vec<(PathBuf, Definitions)>, String), SettingsEr
     Ok((files, hash))
 }
 
-// rabbitmq: definitions.local.path may be a folder
+// rabbitmq: definitions.local.path may be a directory
 fn files_at(path: &Path) -> Result<Vec<PathBuf>, SettingsError> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);

@@ -1,4 +1,5 @@
-//! `check-config` and `explain`: what the operator wrote, looked at without starting a broker.
+//! `sluicemq check-config` and `sluicemq explain`: inspect the configuration without starting a
+//! broker.
 
 use std::fmt::Write as _;
 use std::io::{Write as _, stdout};
@@ -9,7 +10,7 @@ use crate::boot_definitions;
 use crate::failure::Failure;
 use crate::wiring;
 
-/// Tells what is wrong, or what the configuration comes to.
+/// Validates the configuration, and prints its errors or a summary of it.
 pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     let loaded = settings::load(sources)?;
     let settings = &loaded.settings;
@@ -78,13 +79,13 @@ fn tell_files(loaded: &Loaded, told: &mut String) {
     }
 }
 
-/// Tells what a key means and what it is set to; every key without one.
+/// Prints the description and value of a key, or of all keys if none is given.
 pub(crate) fn explain(key: Option<&str>, sources: &Sources) -> Result<(), Failure> {
     let wanted = match key {
         Some(key) => vec![key.to_owned()],
         None => settings::key_names(),
     };
-    // What is set is worth telling only if the whole is valid.
+    // Configured values are shown only if the whole configuration is valid.
     let loaded = settings::load(sources).ok();
     let changed = loaded.map(|loaded| loaded.changed).unwrap_or_default();
     let mut told = String::new();
@@ -128,6 +129,6 @@ fn line(told: &mut String, words: std::fmt::Arguments<'_>) {
 }
 
 fn tell(words: &str) {
-    // A closed standard output leaves nobody to tell.
+    // If standard output is closed, there is nowhere to report that.
     let _ = stdout().write_all(words.as_bytes());
 }

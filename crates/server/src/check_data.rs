@@ -1,6 +1,7 @@
-//! `sluicemq check-data`: what is in a data folder and what is damaged, in words.
+//! `sluicemq check-data`: reports the contents of a data directory and any damage.
 //!
-//! Reads no settings and starts nothing. Decides only how the report is told.
+//! The command reads no settings and starts no broker. `broker::check_data` does the checking, and
+//! this module formats the report.
 
 use std::io::Write;
 use std::path::Path;
@@ -17,7 +18,7 @@ const EXIT_DAMAGED: u8 = 1;
 pub(crate) fn run(dir: &Path, salvage: Option<&Path>) -> ExitCode {
     match broker::check_data(dir, salvage) {
         Ok(report) => {
-            // A closed standard output leaves nobody to tell.
+            // If standard output is closed, there is nowhere to report that.
             let _ = std::io::stdout().write_all(words(&report).as_bytes());
             match report.is_intact() {
                 true => ExitCode::SUCCESS,

@@ -1,4 +1,4 @@
-//! Logs what the broker does not follow in RabbitMQ's configuration.
+//! Logs the parts of a RabbitMQ configuration that the broker ignores.
 
 use settings::{ConfLine, Loaded, Understood};
 

@@ -32,7 +32,7 @@ pub(crate) fn run(sources: &Sources) -> Result<(), Failure> {
         }
         Err(why) => return Err(Failure::Convert { data_dir, why }),
     };
-    // The work is done, whether or not anybody reads the output.
+    // The operation has succeeded, so a failure to print is ignored.
     let _ = writeln!(std::io::stdout(), "{} {outcome}", data_dir.display());
     Ok(())
 }

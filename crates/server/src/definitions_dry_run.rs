@@ -6,7 +6,7 @@ use broker_core::{Metadata, MetadataChange, Refusal, storable};
 
 const MUST_EXIST: &str = "the start fails unless the data directory has it";
 
-/// An import that changes no broker.
+/// A simulated import, which does not touch the broker's data.
 pub(crate) struct DryRun {
     metadata: Metadata,
     /// Whether the broker has stored objects that `metadata` lacks.

@@ -58,7 +58,7 @@ impl DescriptorBudget {
         options
     }
 
-    /// Also logs a warning if that lowers `limits.max_connections`.
+    /// Limits the AMQP connections, and logs a warning if that lowers `limits.max_connections`.
     pub(crate) fn limit_amqp(self, mut options: AmqpServerOptions) -> AmqpServerOptions {
         if options.connections_max > self.amqp_connections {
             tracing::warn!(

@@ -1,6 +1,6 @@
-//! Why the broker does not start, or does not end well: words for the operator and exit codes.
+//! The errors that end the program, with their messages for the operator and their exit codes.
 //!
-//! Each text says what failed, why, and what to do next.
+//! Each message says what failed, why, and what to do next.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,22 +15,22 @@ use crate::boot_definitions::DefinitionsError;
 use crate::listen::ListenError;
 use crate::logging::LevelError;
 
-// The numbers of BSD's sysexits, which rabbitmqctl uses, too.
-/// The command line is wrong.
+// The exit codes follow BSD's sysexits, as rabbitmqctl's do.
+/// The command line is invalid.
 pub(crate) const EXIT_USAGE: u8 = 64;
-/// Something that is needed is not there, or taken by somebody else.
+/// A required resource is missing or in use.
 const EXIT_UNAVAILABLE: u8 = 69;
-/// The broker or what it stored is broken.
+/// An internal error occurred, or the stored data is damaged.
 const EXIT_SOFTWARE: u8 = 70;
-/// The stop was cut short.
+/// The shutdown did not finish.
 const EXIT_TRY_AGAIN: u8 = 75;
-/// The settings are wrong.
+/// The configuration is invalid.
 const EXIT_CONFIG: u8 = 78;
 
-/// The end of the process, if it is not a good one.
+/// Why the process exits unsuccessfully.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The settings have faults.
+    /// The configuration is invalid.
     #[error("invalid configuration\n{0}")]
     Settings(#[from] SettingsError),
     /// RabbitMQ's configuration asks for protection that the broker cannot give.
@@ -48,18 +48,18 @@ pub(crate) enum Failure {
         /// What the system reported.
         error: io::Error,
     },
-    /// The policy files have faults.
+    /// The policy files are invalid.
     #[error("invalid policy files\n{0}")]
     Policies(SettingsError),
-    /// The file of definitions cannot be imported.
+    /// The definitions cannot be imported.
     #[error("failed to import definitions\n{0}")]
     Definitions(#[from] DefinitionsError),
-    /// `explain` was asked for a key that is none.
+    /// `explain` was given an unknown key.
     #[error("unknown configuration key `{key}`{}", nearest.as_ref().map(|near| format!("; did you mean `{near}`?")).unwrap_or_default())]
     NoSuchKey {
         /// The key.
         key: String,
-        /// The nearest one that exists.
+        /// The most similar existing key.
         nearest: Option<String>,
     },
     /// The manual pages cannot be written.
@@ -70,25 +70,25 @@ pub(crate) enum Failure {
         /// What the system reported.
         error: io::Error,
     },
-    /// TLS cannot be served.
+    /// The TLS configuration cannot be loaded.
     #[error("section `tls`: {0}")]
     Tls(#[from] TlsError),
-    /// The environment names a first user that cannot be made.
+    /// The environment specifies an invalid first user.
     #[error("{0}")]
     FirstUser(#[from] FirstUserError),
-    /// The log cannot be started.
+    /// Logging cannot be initialized.
     #[error("{0}")]
     Level(#[from] LevelError),
     /// The runtime's threads cannot be started.
     #[error("cannot start threads: {0}; check this user's process limit (ulimit -u)")]
     Runtime(io::Error),
-    /// There are no others to forget.
+    /// `--forget-others` was given on a standalone node.
     #[error(
         "--forget-others applies only to a cluster node, but `cluster.nodes` is empty; start \
          without this option"
     )]
     NoCluster,
-    /// The settings do not say which node to become.
+    /// `convert-to-cluster` was run without cluster settings.
     #[error(
         "convert-to-cluster needs the cluster settings; set `cluster.node`, `cluster.nodes` and \
          `cluster.secret` first"
@@ -118,29 +118,29 @@ pub(crate) enum Failure {
         /// What went wrong.
         why: broker::RestoreError,
     },
-    /// Signals cannot be caught.
+    /// The signal handlers cannot be installed.
     #[error("cannot install signal handlers: {0}")]
     Signals(io::Error),
-    /// The data folder cannot be opened.
+    /// The data directory cannot be opened.
     #[error("`node.data_dir`: {why}; {}", next_step(why, data_dir, *is_clustered))]
     Open {
-        /// The folder.
+        /// The directory.
         data_dir: PathBuf,
         /// Whether the node is configured as a member of a cluster.
         is_clustered: bool,
         /// What is wrong.
         why: OpenError,
     },
-    /// The broker does not take the defaults of the settings, or the first user and vhost.
+    /// The broker refused the configured defaults, or the first user and vhost.
     #[error("failed to apply the configuration: {0}")]
     Prepare(Refusal),
     /// A listener cannot be opened.
     #[error("{0}")]
     Listen(#[from] ListenError),
-    /// A listener ended by itself.
+    /// A listener stopped unexpectedly.
     #[error("listener `{key}` stopped unexpectedly: {why}")]
     Served {
-        /// The listener's key.
+        /// The listener's configuration key.
         key: &'static str,
         /// What happened.
         why: String,
@@ -159,22 +159,22 @@ pub(crate) enum Failure {
          `--forget-others ACCEPT-LOSS`, and let the others join with empty data directories"
     )]
     Diverged(String),
-    /// The last writes of a stop failed.
+    /// The final writes during shutdown failed.
     #[error("failed to close the storage cleanly: {0}")]
     Close(OpenError),
-    /// The stop took longer than it may.
+    /// The shutdown exceeded `shutdown.drain_timeout`.
     #[error(
         "shutdown did not finish within `shutdown.drain_timeout`; all confirmed messages are \
          stored"
     )]
     OutOfTime,
-    /// A second signal came during the stop.
+    /// A second signal arrived during the shutdown.
     #[error("shutdown was interrupted by a second signal; all confirmed messages are stored")]
     Impatient,
 }
 
 impl Failure {
-    /// The failure of a running broker, from the reason that it gives.
+    /// Classifies the reason that a failed broker reports.
     pub(crate) fn of_broker(why: String) -> Self {
         match why.starts_with(broker::DIVERGED) {
             true => Self::Diverged(why),
@@ -182,7 +182,7 @@ impl Failure {
         }
     }
 
-    /// The process's exit code.
+    /// Returns the process's exit code.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::NoSuchKey { .. } => EXIT_USAGE,
@@ -243,7 +243,7 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
     }
 }
 
-/// Files were deleted, truncated or replaced by older copies.
+/// Returns the advice for files that were deleted, truncated or replaced by older copies.
 fn loss_step(data_dir: &Path, is_clustered: bool) -> String {
     if is_clustered {
         return damage_step(data_dir, true);
@@ -256,8 +256,9 @@ fn loss_step(data_dir: &Path, is_clustered: bool) -> String {
     )
 }
 
-/// What was stored does not read back. A member of a cluster that is restored from a copy has
-/// forgotten what it acknowledged, and its vote can make the others drop confirmed messages.
+/// Returns the advice for stored data that cannot be read. A cluster member must not be restored
+/// from a copy: it would forget entries that it acknowledged, and its vote could then make the
+/// others drop confirmed messages.
 pub(crate) fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
     let folder = data_dir.display();
     if is_clustered {

@@ -1,8 +1,8 @@
-//! What a broker needs before it serves: the defaults of the settings, and, if it is empty, one
-//! administrator and one virtual host.
+//! Prepares a broker for its first client: applies the configured defaults and, if the broker has
+//! no users, creates an administrator and a virtual host.
 //!
-//! Where a user exists none is created: whoever deleted guest does not want it back. Only a user
-//! that the environment names is always made.
+//! If any user exists, none is created, so a deleted `guest` does not come back. The exception is a
+//! user named in the environment, which is created whenever it is missing.
 
 use std::path::Path;
 
@@ -12,11 +12,11 @@ use broker_core::metadata::{Defaults, MetadataChange, beginning};
 use broker_core::{Refusal, UserName, VhostName};
 use settings::Auth;
 
-/// Most users that the log names at the start.
+/// The maximum number of users listed in the log at startup.
 const USERS_TOLD_MAX: usize = 20;
 
 /// Creates the first user and virtual host if there is no user yet, or if the environment names a
-/// user that is missing. Then says which users there are, and where they came from.
+/// user that is missing. Then logs the existing users and where they came from.
 pub(crate) async fn populate(
     broker: &Broker,
     first: &FirstUser,
@@ -41,7 +41,8 @@ pub(crate) async fn populate(
         if !has_vhost {
             broker.apply(&vhost).await?;
         }
-        // The user comes last: a start that is killed in between is made good by the next one.
+        // Create the user after the vhost. If the process is killed in between, the next start
+        // still finds no user and completes the setup.
         broker.apply(&user).await?;
         broker.apply(&permission).await?;
         tracing::info!(
@@ -71,8 +72,8 @@ fn tell_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&
     }
 }
 
-/// Puts the settings' word on queues in the place of the stored one: it may have been changed since
-/// the last run.
+/// Replaces the stored defaults with the configured ones, which may have changed since the last
+/// run.
 pub(crate) async fn settle_defaults(broker: &Broker, defaults: Defaults) -> Result<(), Refusal> {
     let stored = *broker.metadata().defaults();
     if stored == defaults {

@@ -1,4 +1,5 @@
-//! The links between nodes through TLS: joins the cluster's door for security with the files of `tls`.
+//! TLS for the links between cluster nodes: implements `LinkSecurity` with the certificates of the
+//! `tls` section.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::wiring;
 #[derive(Debug)]
 struct LinkTls(MutualTls);
 
-/// What the links run through, if the operator wants anything but the clear.
+/// Returns the TLS layer for cluster links, or `None` if they are configured as plain TCP.
 pub(crate) fn security(settings: &Settings) -> Result<Option<Arc<dyn LinkSecurity>>, TlsError> {
     let Some(options) = wiring::tls_options(settings).filter(|_| settings.cluster.tls) else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! From a listener's setting to a bound socket, and the words when that fails.
+//! Binds a listener as configured, and explains a failure to the operator.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,10 +15,11 @@ pub(crate) struct ListenError {
     next: String,
 }
 
-/// Binds the listener of a key with `bind`; `None` if it is off.
+/// Binds the listener with the configuration key `key` by calling `bind`. Returns `None` if the
+/// listener is off.
 ///
-/// "Every interface" is tried on IPv6, which serves IPv4 clients as well; on a system without
-/// IPv6 it is IPv4.
+/// A listener on all interfaces uses IPv6, which also serves IPv4 clients. It falls back to IPv4 on
+/// a system without IPv6.
 pub(crate) fn bind<T>(
     key: &'static str,
     listen: Listen,
@@ -43,8 +44,7 @@ pub(crate) fn bind<T>(
         .map_err(|error| ListenError::new(key, address, &error))
 }
 
-/// The number behind "address family not supported by protocol", which the standard library has
-/// no name for.
+/// `EAFNOSUPPORT`, for which the standard library has no `ErrorKind`.
 const ADDRESS_FAMILY_NOT_SUPPORTED: i32 = rustix::io::Errno::AFNOSUPPORT.raw_os_error();
 
 fn lacks_ipv6(error: &io::Error) -> bool {

@@ -1,4 +1,4 @@
-//! What serves: one task for each open listener, told to stop together.
+//! Runs one task for each open listener, and stops them together.
 
 use std::fmt;
 use std::future::Future;
@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failure::Failure;
 
-/// Where the listeners are; `None` is off. Prints as the line that scripts wait for.
+/// The bound address of each listener; `None` if it is off. `Display` prints the `ready` line that
+/// scripts wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Addresses {
     pub(crate) amqp: Option<SocketAddr>,
@@ -32,7 +33,8 @@ impl fmt::Display for Addresses {
             f,
             "ready amqp={amqp} management={management} metrics={metrics}"
         )?;
-        // At the end and only where there is one, since scripts read the line by its first words.
+        // These are appended, and only if present, because scripts read the first fields by
+        // position.
         let encrypted = [
             ("amqps", self.amqps),
             ("management_tls", self.management_tls),
@@ -60,7 +62,8 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// Serves the listener of this key with a future that ends when its token is cancelled.
+    /// Spawns the task of the listener with this key. The future must end when its token is
+    /// cancelled.
     pub(crate) fn add<F>(&mut self, key: &'static str, serve: impl FnOnce(CancellationToken) -> F)
     where
         F: Future<Output = io::Result<()>> + Send + 'static,
@@ -69,7 +72,7 @@ impl Serving {
         self.tasks.spawn(async move { (key, serving.await) });
     }
 
-    /// Waits for a listener that ends by itself, which none should; for ever if none does.
+    /// Waits until a listener ends without being stopped, which should never happen.
     pub(crate) async fn ended(&mut self) -> Failure {
         let Some(ended) = self.tasks.join_next().await else {
             return std::future::pending().await;
@@ -90,7 +93,7 @@ impl Serving {
         }
     }
 
-    /// Tells all listeners to stop and waits until their connections have ended.
+    /// Stops all listeners and waits until their connections have ended.
     pub(crate) async fn stop(mut self) {
         self.shutdown.cancel();
         while let Some(ended) = self.tasks.join_next().await {

@@ -1,4 +1,4 @@
-//! The log: where `tracing` goes, in which shape, from which level on.
+//! Sets up `tracing`: the output format, the level filter and the panic hook.
 //!
 //! Everything goes to standard error, because containers and service managers collect it there.
 //! Secrets never reach the log: the types that hold them do not print them.
@@ -16,16 +16,16 @@ use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
-/// Changes the level of a running log.
+/// A handle that changes the log level at run time.
 #[derive(Clone)]
 pub(crate) struct LogLevel(Handle<EnvFilter, Registry>);
 
-/// A level that the log does not take.
+/// An invalid log level, or a failure to apply it.
 #[derive(Debug, thiserror::Error)]
 #[error("`log.level`: {0}")]
 pub(crate) struct LevelError(String);
 
-/// Starts the log of this process. Called once.
+/// Initializes logging for the process. Call once.
 pub(crate) fn start(log: &settings::Log) -> Result<LogLevel, LevelError> {
     let (filter, handle) = reload::Layer::new(filter(&log.level)?);
     let lines: Box<dyn Layer<_> + Send + Sync> = match log.format {
@@ -43,7 +43,7 @@ pub(crate) fn start(log: &settings::Log) -> Result<LogLevel, LevelError> {
 }
 
 impl LogLevel {
-    /// Writes from this level on.
+    /// Replaces the level filter.
     pub(crate) fn set(&self, level: &str) -> Result<(), LevelError> {
         self.0
             .reload(filter(level)?)
@@ -51,12 +51,12 @@ impl LogLevel {
     }
 }
 
-/// The consensus library tells every call to a member that is away, at every level. What matters of
-/// that the broker tells itself, so it is silent unless it is asked for by name.
+/// openraft logs every call to an unreachable member, at every level. The broker logs what matters
+/// itself, so openraft is silenced unless `log.level` names it.
 const SILENT: &str = "openraft=off";
 
 fn filter(level: &str) -> Result<EnvFilter, LevelError> {
-    // The later of two exceptions for one part counts.
+    // Of two directives for the same target, the later one wins.
     EnvFilter::try_new(format!("{SILENT},{level}")).map_err(|error| LevelError(error.to_string()))
 }
 
@@ -83,7 +83,7 @@ where
         .boxed()
 }
 
-/// One line for a panic. The task that panicked is gone; the runtime keeps the others.
+/// Logs a panic as one line. The task that panicked ends, and the runtime keeps running the others.
 fn log_panic(panic: &PanicHookInfo) {
     let what = panic
         .payload_as_str()

@@ -1,6 +1,9 @@
-//! The program `sluicemq`: reads the settings, starts the parts of a broker, stops them in order.
+//! The `sluicemq` program: reads the settings, starts the parts of a broker and stops them in
+//! order.
 //!
-//! Nothing is decided here about messages, logins or storage; this crate only connects the parts.
+//! This crate only connects the other crates, and has no rules about messages, logins or storage.
+//! `node` runs the broker, `wiring` converts settings to each crate's options, `reload` applies
+//! changed files and `failure` defines the error messages and exit codes.
 
 mod accept_loss;
 mod allocator;
@@ -72,7 +75,7 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Not through the log: its level must not hide why the broker is not there.
+            // Bypass the log, so that its level cannot hide why the broker exited.
             eprintln!("sluicemq: {failure}");
             ExitCode::from(failure.exit_code())
         }
@@ -103,14 +106,14 @@ fn start(options: &Options) -> Result<(), Failure> {
         level,
         options.forget_others.is_some(),
     ));
-    // What still hangs after the drain must not keep the process.
+    // Do not wait for tasks that are still stuck after the drain.
     runtime.shutdown_background();
     ended
 }
 
-/// Help, version, or what is wrong with the command line.
+/// Prints the help, the version or a usage error, and returns the exit code.
 fn tell(told: &clap::Error) -> ExitCode {
-    // A closed standard output leaves nobody to tell.
+    // If standard output is closed, there is nowhere to report that.
     let _ = told.print();
     match told.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,

@@ -1,4 +1,19 @@
-//! One run of a broker: opened, listening, ready, until it is told to stop; then drained.
+//! One run of a broker, from startup to shutdown. The entry point is [`run`].
+//!
+//! Startup first installs the signal handlers and opens the broker, which recovers the stored data
+//! and, in a cluster, may wait for other nodes. If that takes longer than [`QUICK_START`],
+//! temporary HTTP listeners answer probes and report the progress. The node then applies the
+//! configured defaults, imports the definitions, creates the first user, binds the listeners and
+//! applies the policy files. It accepts clients only after all of that, so no client sees a partly
+//! configured broker.
+//!
+//! While it serves, the node polls its files for changes and waits for a signal, a reload request,
+//! or a failure of the broker or of a listener.
+//!
+//! Shutdown stops deliveries first, so that messages requeued by one closing connection are not
+//! delivered to the next one to close. It then closes the listeners and their connections, and
+//! finally the storage. `shutdown.drain_timeout` or a second signal cuts this short. That loses no
+//! confirmed message, because a confirm is sent only after the message is stored.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,7 +47,7 @@ const MANAGEMENT_TLS: &str = "listeners.management_tls";
 const CLUSTER: &str = "listeners.cluster";
 const METRICS: &str = "listeners.metrics";
 
-/// Runs a broker until a signal, or a failure that it cannot live with, ends it.
+/// Runs a broker until a stop signal or a fatal error.
 pub(crate) async fn run(
     sources: &Sources,
     loaded: Loaded,
@@ -40,13 +55,13 @@ pub(crate) async fn run(
     level: LogLevel,
     forget_others: bool,
 ) -> Result<(), Failure> {
-    // Before anything is opened, so that no signal falls into a gap.
+    // Install the handlers before anything is opened, so that no signal is missed.
     let mut signals = Signals::catch().map_err(Failure::Signals)?;
     tell_settings(&loaded);
     let settings = &loaded.settings;
     let broker = tokio::select! {
         opened = open_told(settings, forget_others) => opened?,
-        // Recovery may take long, and may be broken off: it changes nothing that is confirmed.
+        // Recovery can take long. Interrupting it is safe, because it changes no confirmed data.
         () = signals.stop() => return Ok(()),
     };
     let mut serving = Serving::default();
@@ -67,7 +82,7 @@ pub(crate) async fn run(
         }
     };
     let addresses = begun.serve(&mut serving);
-    // rabbitmq: Testcontainers and scripts wait for these words
+    // rabbitmq: Testcontainers and scripts wait for this exact text
     tracing::info!("Server startup complete");
     eprintln!("{addresses}");
     systemd::ready();
@@ -81,14 +96,14 @@ pub(crate) async fn run(
         Drained::Impatient => Err(Failure::Impatient),
     };
     tracing::info!("stopped");
-    // What made it stop is worth more than what went wrong while it did.
+    // The failure that caused the shutdown takes precedence over an error during the shutdown.
     cause.map_or(ended, Err)
 }
 
 /// A start that takes longer than this is reported over HTTP.
 const QUICK_START: Duration = Duration::from_secs(1);
 
-/// Opens the broker, and meanwhile tells probes and operators what the node is waiting for.
+/// Opens the broker, and meanwhile reports to probes and operators what the node is waiting for.
 async fn open_told(settings: &Settings, forget_others: bool) -> Result<Broker, Failure> {
     let (startup, opened) = (Startup::default(), CancellationToken::new());
     let opening = async {
@@ -158,7 +173,7 @@ async fn open(
     })
 }
 
-/// Bound listeners that serve nobody yet.
+/// Listeners that are bound but do not accept clients yet.
 struct Begun {
     addresses: Addresses,
     amqp: Vec<(&'static str, AmqpServer)>,
@@ -166,7 +181,7 @@ struct Begun {
 }
 
 impl Begun {
-    /// Lets clients in.
+    /// Starts accepting clients, and returns the bound addresses.
     fn serve(self, serving: &mut Serving) -> Addresses {
         for (key, server) in self.amqp {
             serving.add(key, |shutdown| server.serve(shutdown));
@@ -178,7 +193,7 @@ impl Begun {
     }
 }
 
-/// What makes the node a part of a cluster: its place among the others, and the socket for them.
+/// Binds the cluster listener and returns the cluster options; `None` for a standalone node.
 fn cluster(settings: &Settings) -> Result<Option<broker::ClusterOptions>, Failure> {
     if settings.cluster.nodes.is_empty() {
         return Ok(None);
@@ -322,7 +337,7 @@ fn bind_amqps(
     Ok(())
 }
 
-/// Adds a server for each further address of a listener, and returns the bound addresses.
+/// Adds a server for each additional address of a listener, and returns the bound addresses.
 fn bind_more(
     key: &'static str,
     more: &[settings::Listen],
@@ -339,11 +354,12 @@ fn bind_more(
     Ok(addresses)
 }
 
-/// Time between two looks at the files: with two looks that must agree, a change is in force well
-/// within a second. A look costs a few calls of the system.
+/// The interval at which files are polled. Two consecutive polls must agree, so a change takes
+/// effect well within a second. A poll costs a few system calls.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Serves until something ends it; says what, unless it was the operator.
+/// Handles reloads until the node must stop. Returns the failure that caused the stop, or `None`
+/// for a signal.
 async fn until_stop(
     serving: &mut Serving,
     broker: &Broker,
@@ -360,7 +376,7 @@ async fn until_stop(
             },
             asked = reload.requested() => {
                 reload.again().await;
-                // Whoever asked may have hung up.
+                // The requester may have disconnected.
                 let _ = asked.send(());
             }
             _ = looks.tick() => reload.look().await,
@@ -370,9 +386,11 @@ async fn until_stop(
     }
 }
 
-/// Ends in order: listeners and their connections (each is told 320), then the storage.
+/// Shuts down in order: the listeners and their connections, each closed with code 320, and then
+/// the storage.
 async fn stop(serving: Serving, broker: &Broker) -> Result<(), Failure> {
-    // What one client gives back must not go to another that ends a moment later.
+    // Stop deliveries, so that a message requeued by one client does not go to another that is
+    // about to be closed.
     broker.silence();
     serving.stop().await;
     broker.shutdown().await.map_err(Failure::Close)

@@ -1,4 +1,4 @@
-//! The command line. It decides nothing: every option is a key of the settings under another name.
+//! The command line. Options that configure the broker are passed to `settings` as sources.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -102,7 +102,7 @@ pub(crate) enum Task {
 }
 
 impl Options {
-    /// Where the settings come from, with this process's environment.
+    /// Returns the sources of the settings: these options and the process's environment.
     pub(crate) fn sources(&self) -> Sources {
         let data_dir = self.data_dir.iter().map(|folder| Assignment::Named {
             option: "--data-dir",
@@ -114,7 +114,7 @@ impl Options {
             rabbitmq_conf: self.rabbitmq_conf.clone(),
             file: self.config.clone(),
             variables: std::env::vars_os().collect(),
-            // The option made for the key is the more deliberate one, so it comes last.
+            // A dedicated option is more specific than `--set`, so it comes last and wins.
             assignments: set.chain(data_dir).collect(),
         }
     }

@@ -1,8 +1,12 @@
-//! Files that are read again: by HUP, over HTTP, and when they change. Each kind is judged whole
-//! and put into force whole, or not at all.
+//! Reloads the configuration, certificates and policy files while the broker runs.
 //!
-//! What can change while the broker runs does so for clients that come from then on. Of the rest
-//! is said that it waits for the next start.
+//! SIGHUP and the HTTP API call [`Reloader::reload_all`]. [`Reloader::poll`] runs periodically and
+//! reloads the files that have changed. Each of the three kinds is validated as a whole, and is
+//! applied either completely or not at all.
+//!
+//! A *live* setting is one that can change at run time (see [`live_keys`]). Those that concern
+//! connections apply to clients that connect afterwards. Changes to all other settings are reported
+//! as requiring a restart.
 
 mod debounce;
 mod fingerprints;
@@ -31,7 +35,7 @@ use debounce::Watched;
 use fingerprints::{certificates_print, configuration_print, policies_print};
 use live_keys::{is_live, live_only};
 
-/// The parts of a running broker that take new settings.
+/// The components of a running broker that accept new settings.
 pub(crate) struct Parts {
     pub(crate) level: LogLevel,
     pub(crate) authenticator: Authenticator,
@@ -56,7 +60,7 @@ impl Parts {
     }
 }
 
-/// The files in force, and where they come from.
+/// The settings and policies in effect, and the state needed to reload them.
 pub(crate) struct Reload<'a> {
     sources: &'a Sources,
     settings: Settings,
@@ -66,10 +70,11 @@ pub(crate) struct Reload<'a> {
     certificates: Watched,
     policies: Watched,
     vhost_defaults: VhostDefaults,
-    /// Policies that wait for a virtual host to be created, and the version of the metadata in
-    /// which it was missing.
+    /// Policies that wait for a virtual host to be created, and the metadata version in which it
+    /// was missing.
     waiting: Option<(PolicyFiles, u64)>,
-    /// Policies that this node has put into force, and the version of the metadata in which they last were.
+    /// The policies that this node applied, and the last metadata version in which they were in
+    /// effect.
     in_force: Option<(PolicyFiles, u64)>,
 }
 
@@ -100,20 +105,21 @@ impl<'a> Reload<'a> {
         }
     }
 
-    /// The settings in force.
+    /// Returns the settings in effect.
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// A request for a reload. Cancelling the wait loses nothing.
+    /// Waits for a reload request from the HTTP API. This method is cancel safe.
     pub(crate) async fn requested(&mut self) -> oneshot::Sender<()> {
         self.requests.next().await
     }
 
-    /// Puts the policy files into force for the first time.
+    /// Applies the vhost defaults and the policy files at startup.
     ///
     /// # Errors
-    /// They have faults: a broker that begins without its policies would drop what they keep.
+    /// The policy files are invalid. The broker must not start without its policies, because it
+    /// could drop messages that they would keep.
     pub(crate) async fn begin(&mut self) -> Result<(), Failure> {
         self.vhost_defaults.apply(&self.parts.broker).await;
         match read_policies(self.settings.policies.path.clone()).await {
@@ -125,7 +131,7 @@ impl<'a> Reload<'a> {
         }
     }
 
-    /// Reads everything again.
+    /// Reloads all files, whether or not they have changed.
     pub(crate) async fn again(&mut self) {
         systemd::reloading();
         self.configuration.settle(configuration_print(self.sources));
@@ -137,7 +143,7 @@ impl<'a> Reload<'a> {
         systemd::ready();
     }
 
-    /// Looks whether files have changed, and reads those that have.
+    /// Checks the files for changes, and reloads those that have changed.
     pub(crate) async fn look(&mut self) {
         self.vhost_defaults.apply(&self.parts.broker).await;
         if self
@@ -165,7 +171,7 @@ impl<'a> Reload<'a> {
         }
     }
 
-    /// Says when another node of the cluster has put other files into force.
+    /// Reports an error if another node of the cluster has applied different policy files.
     fn compare_policies(&mut self) {
         let Some((files, version)) = &mut self.in_force else {
             return;
@@ -216,7 +222,7 @@ impl<'a> Reload<'a> {
         let (live, restart): (Vec<String>, Vec<String>) =
             differing.into_iter().partition(|key| is_live(key));
         let wanted = live_only(&self.settings, &loaded.settings);
-        // All that can fail comes before anything changes.
+        // Run the steps that can fail before changing anything else.
         if let Err(error) = self.parts.reload_tls(&wanted) {
             return self.refuse_configuration(std::iter::once(error.to_string()));
         }
@@ -255,7 +261,7 @@ impl<'a> Reload<'a> {
         });
     }
 
-    /// Alarms go by the new limits at once.
+    /// Applies changed alarm thresholds immediately.
     fn set_alarm_limits(&self, wanted: &Settings) {
         let limits = wiring::flow_options(wanted, broker::memory_limit_bytes());
         let broker = &self.parts.broker;
@@ -267,7 +273,8 @@ impl<'a> Reload<'a> {
         }
     }
 
-    /// Queues go by the new defaults as soon as they are logged; nobody needs to wait for it.
+    /// Applies the new queue defaults in the background. They take effect once the change is
+    /// logged, and nothing needs to wait for that.
     fn settle_defaults(&self, wanted: &Settings) {
         let broker = self.parts.broker.clone();
         let defaults = wiring::defaults(wanted);
@@ -333,7 +340,7 @@ impl<'a> Reload<'a> {
         self.in_force = None;
         let broker = &self.parts.broker;
         if self.settings.policies.path.is_none() && !self.settings.cluster.nodes.is_empty() {
-            // Those of other nodes stay as they are.
+            // This node has no policy files, so leave those applied by other nodes unchanged.
             return self.tell_policies(&files);
         }
         if files.policies.is_empty() && files.defaults.is_empty() && !holds_file_policies(broker) {
@@ -395,7 +402,7 @@ fn shown(files: &[PathBuf]) -> Vec<String> {
         .collect()
 }
 
-/// A network folder may keep a reader waiting: not on a thread that serves connections.
+/// Reads the policy files on the blocking pool, because a network file system can stall.
 async fn read_policies(path: Option<PathBuf>) -> Result<PolicyFiles, SettingsError> {
     let Some(path) = path else {
         return Ok(PolicyFiles::default());

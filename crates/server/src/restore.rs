@@ -45,7 +45,7 @@ pub(crate) fn run(
         Err(why) => return Err(Failure::Restore { data_dir, why }),
     };
     let messages: u64 = report.queues.iter().map(|queue| queue.messages).sum();
-    // The work is done, whether or not anybody reads the output.
+    // The operation has succeeded, so a failure to print is ignored.
     let _ = writeln!(
         std::io::stdout(),
         "restored and verified {} (messages: {messages}); {next}",

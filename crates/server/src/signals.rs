@@ -1,4 +1,4 @@
-//! What the system asks of the process: stop (TERM, INT), reload (HUP).
+//! Signal handling: SIGTERM and SIGINT stop the broker, and SIGHUP reloads its files.
 
 use std::future::Future;
 use std::io;
@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The process's signals, caught from the moment this exists.
+/// The process's signal handlers. Signals are caught from the moment this is created.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hang_up: Signal,
 }
 
-/// A wish of the operator.
+/// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wish {
-    /// End in good order.
+    /// Shut down gracefully.
     Stop,
-    /// Read the configuration again.
+    /// Reload the configuration.
     Reload,
 }
 
 impl Signals {
-    /// Starts to catch them. Must be called within a tokio runtime.
+    /// Installs the handlers. Must be called within a Tokio runtime.
     pub(crate) fn catch() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -32,7 +32,7 @@ impl Signals {
         })
     }
 
-    /// The next wish. Nothing is lost when the future is dropped.
+    /// Waits for the next signal. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Wish {
         tokio::select! {
             _ = self.terminate.recv() => Wish::Stop,
@@ -41,31 +41,31 @@ impl Signals {
         }
     }
 
-    /// A wish to stop; reloads are passed over.
+    /// Waits for a stop signal, ignoring reload signals.
     pub(crate) async fn stop(&mut self) {
         while self.next().await != Wish::Stop {}
     }
 }
 
-/// How a stop ended.
+/// How a graceful shutdown ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Drained<T> {
-    /// In good order, with this result.
+    /// The shutdown finished, with this result.
     Wholly(T),
-    /// Cut short because the time was up.
+    /// The timeout expired first.
     OutOfTime,
-    /// Cut short because the operator asked a second time.
+    /// A second stop signal arrived first.
     Impatient,
 }
 
-/// Waits for `work` to end, for at most `patience`, or until `again` is ready.
+/// Waits until `work` finishes, the timeout expires or `again` completes.
 pub(crate) async fn drain<T>(
     work: impl Future<Output = T>,
     again: impl Future<Output = ()>,
     patience: Duration,
 ) -> Drained<T> {
     tokio::select! {
-        // What is done is done, even if the time is up in the same moment.
+        // Finished work wins, even if the timeout expires at the same moment.
         biased;
         result = work => Drained::Wholly(result),
         () = again => Drained::Impatient,

@@ -1,23 +1,24 @@
-//! What systemd is told (Type=notify): ready, reloading, stopping. Without it nobody is told.
+//! Sends state notifications to systemd (`Type=notify`). Does nothing if `NOTIFY_SOCKET` is not
+//! set.
 
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// The broker serves.
+/// Reports that the broker is serving clients.
 pub(crate) fn ready() {
     tell("READY=1\n");
 }
 
-/// Files are read again.
+/// Reports that a reload has begun.
 pub(crate) fn reloading() {
     let micros = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let micros = micros.tv_sec * 1_000_000 + micros.tv_nsec / 1_000;
     tell(&format!("RELOADING=1\nMONOTONIC_USEC={micros}\n"));
 }
 
-/// The broker stops.
+/// Reports that the shutdown has begun.
 pub(crate) fn stopping() {
     tell("STOPPING=1\n");
 }

@@ -14,7 +14,7 @@ pub(crate) struct VhostDefaults {
 
 impl VhostDefaults {
     pub(crate) fn new(defaults: &[VhostLimits]) -> Self {
-        // The settings' checks have compiled each pattern once.
+        // Settings validation has already compiled each pattern, so none is dropped here.
         let rules = defaults
             .iter()
             .filter_map(|limits| Some((Pattern::compile(&limits.pattern).ok()?, limits.clone())));

@@ -24,7 +24,8 @@ use tls::{CertificateName, ClientCertificates, NamedCertificate, SanKind, TlsOpt
 
 use crate::listener_tasks::Addresses;
 
-/// Whom an empty broker starts with; the customary environment variables win.
+/// Returns the user to create in an empty broker. The customary environment variables override the
+/// settings.
 pub(crate) fn first_user(
     settings: &Settings,
     variable: impl Fn(&str) -> Option<String>,
@@ -39,7 +40,7 @@ pub(crate) fn first_user(
     first.or_environment(variable)
 }
 
-/// Who may log in.
+/// Returns the authentication policy: SASL mechanisms, loopback-only users and the anonymous login.
 pub(crate) fn auth_policy(settings: &Settings) -> AuthPolicy {
     let auth = &settings.auth;
     let mechanisms = auth
@@ -55,7 +56,7 @@ pub(crate) fn auth_policy(settings: &Settings) -> AuthPolicy {
     }
 }
 
-/// The names of a cluster's nodes, the same on each of them.
+/// Returns the names of the cluster's nodes by number. Every node derives the same names.
 fn cluster_names(settings: &Settings) -> BTreeMap<u64, String> {
     let members = settings.cluster.members().unwrap_or_default().into_iter();
     members
@@ -63,8 +64,8 @@ fn cluster_names(settings: &Settings) -> BTreeMap<u64, String> {
         .collect()
 }
 
-/// The name of this node: its cluster's, else as set, else `rabbit@` and the host's, the form that
-/// tools made for RabbitMQ expect.
+/// Returns this node's name. In a cluster it is the member's name. Otherwise it is `node.name`, or
+/// else `rabbit@` plus the host name, the form that RabbitMQ's tools expect.
 pub(crate) fn node_name(settings: &Settings) -> String {
     if let Some(name) = cluster_names(settings).remove(&settings.cluster.node) {
         return name;
@@ -78,27 +79,28 @@ pub(crate) fn node_name(settings: &Settings) -> String {
 
 fn host_name() -> String {
     let name = platform::host_name();
-    // Without the domain, as Erlang's short names are.
+    // Drop the domain, as Erlang's short names do.
     match name.trim().split('.').next() {
         Some(short) if !short.is_empty() => short.to_owned(),
         _ => "localhost".to_owned(),
     }
 }
 
-/// A batch record must hold the largest message and the commands that ride with it.
+/// A batch record must fit the largest message plus the commands that are batched with it.
 const RECORD_BYTES_BESIDE_MESSAGE: u64 = 1 << 20;
 
-/// How long clients may take to answer that the broker stops: whoever supervises it may not wait for long either.
+/// The longest wait for clients to acknowledge the close at shutdown. It is short because a
+/// supervisor may not wait long either.
 const GOODBYE_MAX: Duration = Duration::from_secs(3);
 
-/// The engine's options.
+/// Returns the options of the `broker` crate.
 pub(crate) fn broker_options(settings: &Settings) -> BrokerOptions {
     let storage = &settings.storage;
     let mut options = BrokerOptions::new(&settings.node.data_dir);
     options.name = node_name(settings);
     options.storage.journal_file_bytes = storage.journal_file_size.as_bytes();
     options.storage.journal_bytes_max = storage.journal_cap.as_bytes();
-    // The other half is for the file that is written, and for the one that is flushed meanwhile.
+    // The other half is for the file being written and the one being flushed.
     options.storage.journal_bytes_kept = options.storage.journal_bytes_max / 2;
     options.storage.segment_bytes = storage.segment_size.as_bytes();
     let largest = settings.limits.max_message_size.as_bytes() + RECORD_BYTES_BESIDE_MESSAGE;
@@ -110,7 +112,7 @@ pub(crate) fn broker_options(settings: &Settings) -> BrokerOptions {
     options
 }
 
-/// How publishers are held on a machine that lets the process use so much memory.
+/// Returns the flow control options for a process that may use `memory_bytes` of memory.
 pub(crate) fn flow_options(settings: &Settings, memory_bytes: Option<u64>) -> FlowOptions {
     let (flow, disk) = (&settings.flow, &settings.disk);
     let relative_bytes = memory_bytes.unwrap_or(0) as f64 * disk.free_limit_relative.unwrap_or(0.0);
@@ -132,7 +134,7 @@ pub(crate) fn flow_options(settings: &Settings, memory_bytes: Option<u64>) -> Fl
     }
 }
 
-/// Which levers hold which clients.
+/// Returns the policy that decides which flow control signals each client gets.
 pub(crate) fn levers(settings: &Settings) -> Levers {
     let flow = &settings.flow;
     let libraries = flow.clients.iter().map(|client| LibraryWord {
@@ -169,14 +171,14 @@ fn when(lever: Lever) -> When {
     }
 }
 
-/// The node's place among the others.
+/// Returns this node's cluster options.
 pub(crate) fn cluster_options(
     settings: &Settings,
     listener: TcpListener,
     security: Option<Arc<dyn LinkSecurity>>,
 ) -> ClusterOptions {
     let cluster = &settings.cluster;
-    // The settings' checks have read them once.
+    // Settings validation has already parsed the member list.
     let members = cluster.members().unwrap_or_default().into_iter();
     ClusterOptions {
         node: cluster.node,
@@ -191,8 +193,8 @@ pub(crate) fn cluster_options(
     }
 }
 
-/// What quorum queues go by when neither argument nor policy says anything.
-/// What holds for all virtual hosts that say nothing else.
+/// Returns the broker-wide defaults and object limits. A default applies unless an argument, a
+/// policy or the vhost overrides it.
 pub(crate) fn defaults(settings: &Settings) -> Defaults {
     Defaults {
         quorum: quorum_defaults(settings),
@@ -243,7 +245,7 @@ fn delayed_retry(quorum: &Quorum) -> Option<core::DelayedRetry> {
     })
 }
 
-/// The AMQP server's options.
+/// Returns the AMQP server's options.
 pub(crate) fn amqp_options(settings: &Settings) -> AmqpServerOptions {
     let limits = &settings.limits;
     let default = AmqpServerOptions::default();
@@ -258,29 +260,31 @@ pub(crate) fn amqp_options(settings: &Settings) -> AmqpServerOptions {
             sluicemq_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..default.identity
         },
-        // The settings' checks hold these within the types' ranges.
+        // Settings validation keeps these values within the ranges of their types.
         frame_max: u32::try_from(limits.frame_max.as_bytes()).unwrap_or(u32::MAX),
         heartbeat_s: u16::try_from(limits.heartbeat.as_ms().unwrap_or(0) / 1000)
             .unwrap_or(u16::MAX),
         channel_max: limits.channel_max,
-        // Clients that are told RabbitMQ get its answer, which is 540.
+        // A broker that identifies as RabbitMQ refuses a client's `channel.flow` with 540, as
+        // RabbitMQ does.
         obeys_client_flow: settings.node.product != "RabbitMQ",
         max_message_size: limits.max_message_size.as_bytes(),
         connections_max: limits.max_connections as usize,
         handshake_timeout: limits.handshake_timeout.as_duration(),
         refusal_delay: settings.auth.failure_delay.as_duration(),
-        // A third for the connections, the rest for the storage. Who does not read by then never will.
+        // Connections get a third of the timeout, and the storage the rest. A client that has not
+        // read the close by then is unlikely to read it later.
         shutdown_grace: (settings.shutdown.drain_timeout.as_duration() / 3).min(GOODBYE_MAX),
         ..default
     }
 }
 
-/// What TLS listeners need; `None` without certificate and key.
+/// Returns the options of the TLS listeners; `None` without a certificate and a key.
 pub(crate) fn tls_options(settings: &Settings) -> Option<TlsOptions> {
     options_of(&settings.tls)
 }
 
-/// What the HTTPS listener needs; `None` if it is off.
+/// Returns the options of the HTTPS listener; `None` if it is off.
 pub(crate) fn https_options(settings: &Settings) -> Option<TlsOptions> {
     options_of(&settings.https()).filter(|_| settings.listeners.management_tls != Listen::Off)
 }
@@ -315,7 +319,7 @@ fn options_of(tls: &settings::Tls) -> Option<TlsOptions> {
             .key_password
             .as_ref()
             .map(|password| password.reveal().to_owned()),
-        // The settings' checks hold the depth within the type's range.
+        // Settings validation keeps the depth within the range of its type.
         chain_depth_max: tls
             .chain_depth_max
             .limit()
@@ -323,7 +327,7 @@ fn options_of(tls: &settings::Tls) -> Option<TlsOptions> {
     })
 }
 
-/// Which name of a certificate EXTERNAL logs in with.
+/// Returns which name in a client certificate the EXTERNAL mechanism uses as the user name.
 pub(crate) fn login_from(settings: &Settings) -> CertificateName {
     let tls = &settings.tls;
     match tls.login_from {
@@ -342,7 +346,7 @@ pub(crate) fn login_from(settings: &Settings) -> CertificateName {
     }
 }
 
-/// The HTTP side's options.
+/// Returns the options of the HTTP API.
 pub(crate) fn management_options(
     settings: &Settings,
     config_files: &[PathBuf],
@@ -353,7 +357,7 @@ pub(crate) fn management_options(
     ManagementOptions {
         product_name: settings.node.product.clone(),
         product_version: match settings.node.product.as_str() {
-            // Whoever says RabbitMQ says which one.
+            // A broker that identifies as RabbitMQ also reports a RabbitMQ version.
             "RabbitMQ" => defaults.rabbitmq_version.clone(),
             _ => env!("CARGO_PKG_VERSION").to_owned(),
         },
@@ -375,7 +379,7 @@ pub(crate) fn management_options(
     }
 }
 
-/// What `doctor` shows about the configuration.
+/// Returns the configuration problems that `sluicectl doctor` shows.
 pub(crate) fn configuration_findings(loaded: &Loaded) -> Vec<ConfigurationFinding> {
     let findings = loaded.findings().into_iter();
     findings
@@ -383,7 +387,7 @@ pub(crate) fn configuration_findings(loaded: &Loaded) -> Vec<ConfigurationFindin
         .collect()
 }
 
-/// The settings for operators to look at; whatever is secret is a row of dots.
+/// Returns the settings as JSON for operators, with every secret replaced by dots.
 fn masked(settings: &Settings) -> serde_json::Value {
     let mut shown = serde_json::to_value(settings).unwrap_or_default();
     mask(&mut shown);
@@ -406,7 +410,7 @@ fn mask(value: &mut serde_json::Value) {
     }
 }
 
-/// The open listeners as the HTTP side shows them.
+/// Returns the open listeners in the form that the HTTP API reports.
 pub(crate) fn listener_infos(addresses: &Addresses) -> Vec<ListenerInfo> {
     let info = |protocol, address: Option<SocketAddr>| {
         address.map(|address| ListenerInfo { protocol, address })

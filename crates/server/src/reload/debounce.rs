@@ -1,10 +1,11 @@
-//! One set of files that is looked at now and then.
+//! Detects changes to a set of files by polling.
 //!
-//! A change counts when two looks in a row agree, so that a file is not read while it is written.
+//! A change is reported only when two consecutive polls agree, so that a file is not read while it
+//! is being written.
 
 use settings::Fingerprint;
 
-/// What the files looked like when they were read last, and at the look before this one.
+/// The fingerprints of a set of files when they were last read and when they were last polled.
 pub(super) struct Watched {
     read: Fingerprint,
     seen: Fingerprint,
@@ -18,12 +19,13 @@ impl Watched {
         }
     }
 
-    /// The files are read at this moment, whatever they look like.
+    /// Records that the files are being read now, with this fingerprint.
     pub(super) fn settle(&mut self, now: Fingerprint) {
         *self = Self::new(now);
     }
 
-    /// Whether the files differ from what was read, and have come to rest.
+    /// Returns whether the files differ from what was last read and are unchanged since the
+    /// previous poll. If so, marks them as read.
     pub(super) fn changed(&mut self, now: Fingerprint) -> bool {
         let rests = self.seen == now;
         let differs = self.read != now;

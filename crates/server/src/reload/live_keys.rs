@@ -2,7 +2,7 @@
 
 use settings::Settings;
 
-/// Beginnings of the keys whose new value counts at once.
+/// Prefixes of the keys whose new values apply without a restart.
 const LIVE: &[&str] = &[
     "auth.mechanisms",
     "auth.loopback_users",
@@ -49,7 +49,7 @@ pub(super) fn is_live(key: &str) -> bool {
     LIVE.iter().any(|start| key.starts_with(start))
 }
 
-/// The settings with what cannot change while the broker runs as it was.
+/// Returns `new`, with every setting that requires a restart reset to its value in `old`.
 pub(super) fn live_only(old: &Settings, new: &Settings) -> Settings {
     let mut live = new.clone();
     live.node = settings::Node {

@@ -1,8 +1,8 @@
-//! Which keys change while the broker runs.
+//! Tests of which keys can change while the broker runs.
 
 use super::*;
 
-/// A value that is not the default, for each key that can be set alone.
+/// A non-default value for each key that can be set on its own.
 pub(crate) const SECOND_VALUES: &[(&str, &str)] = &[
     ("node.name", "other@here"),
     ("node.product", "Other"),

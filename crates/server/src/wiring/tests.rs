@@ -1,4 +1,4 @@
-//! Every setting arrives at the crate that it is for.
+//! Tests that every setting reaches the crate that uses it.
 
 use super::*;
 
@@ -47,7 +47,7 @@ fn with(key: &str, value: &str) -> Settings {
     settings::load(&sources).expect("valid settings").settings
 }
 
-/// The tests of the running program, and those of clusters.
+/// The source text of the program tests and the cluster tests.
 const PROGRAM: &str = include_str!("../../tests/program/main.rs");
 const RELOAD: &str = include_str!("../../tests/program/reload.rs");
 const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
@@ -56,7 +56,8 @@ const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_sec
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
 const ROSTER: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
 
-/// Keys that act only together with others, or where they are read: the test that sees each one act.
+/// Keys that take effect only together with others, or that bypass `wiring`. Each is listed with
+/// the file and name of the test that covers it.
 const SEEN_BY: &[(&str, &str, &str)] = &[
     (
         "listeners.additional_amqp",
@@ -180,7 +181,8 @@ const SEEN_BY: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// The options of both kinds of TLS listener. They exist only with a certificate and a key.
+/// Returns the options of both kinds of TLS listener, after adding the certificate and key that
+/// they require.
 fn tls_with_files(settings: &Settings) -> [Option<(Option<String>, TlsOptions)>; 2] {
     let mut settings = settings.clone();
     settings.listeners.management_tls = Listen::Everywhere(0);
@@ -192,12 +194,12 @@ fn tls_with_files(settings: &Settings) -> [Option<(Option<String>, TlsOptions)>;
     ] {
         file.get_or_insert_with(|| "file".into());
     }
-    // The debug form of the options must not show the password.
+    // The `Debug` output of the options hides the password, so it is returned separately.
     [tls_options(&settings), https_options(&settings)]
         .map(|options| options.map(|options| (options.key_password.clone(), options)))
 }
 
-/// Everything that the parts of the broker are given, in one text.
+/// Returns all options that are passed to the broker's components, as one string.
 fn told(settings: &Settings) -> String {
     let first = first_user(settings, |_| None).expect("no variables");
     let auth = auth_policy(settings);
@@ -229,7 +231,7 @@ fn told(settings: &Settings) -> String {
         (flow_options(settings, Some(1 << 40)), broker.levers),
         (
             quorum_defaults(settings),
-            // Delays count only when some returns are held back.
+            // The delay settings take effect only if delayed retry is enabled.
             quorum_defaults(&Settings {
                 quorum: settings::Quorum {
                     delayed_retry_type: settings::DelayedRetry::All,
@@ -240,7 +242,7 @@ fn told(settings: &Settings) -> String {
         ),
         (
             login_from(settings),
-            // Kind and place count only when the name is an alternative one.
+            // The SAN type and index take effect only if the login uses a subject alternative name.
             login_from(&Settings {
                 tls: settings::Tls {
                     login_from: settings::LoginFrom::SubjectAlternativeName,
