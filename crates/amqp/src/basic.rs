@@ -1,99 +1,101 @@
-//! The methods of class basic that come with every message.
+//! The methods of class `basic` that are sent for every message: publish, deliver, get-ok, return,
+//! ack, nack and reject.
 //!
-//! Their names are generic over how text is held: decoding gives checked `&str`, encoding takes
-//! whatever is bytes, so a broker can send from a stored record without checking it again.
+//! The structs are generic over their string type `S`. Decoding yields validated `&str`. Encoding
+//! accepts any byte string, so the broker can send names from a stored record without validating
+//! them again.
 
 use crate::wire::Reader;
 
 /// `basic.publish`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BasicPublish<S> {
-    /// Where to; empty is the default exchange.
+    /// The exchange to publish to. The empty name is the default exchange.
     pub exchange: S,
-    /// What bindings are compared with.
+    /// The key that the exchange matches against its bindings.
     pub routing_key: S,
-    /// Return the message when no queue matches.
+    /// Whether the message is returned to the publisher if no queue matches.
     pub mandatory: bool,
-    /// Refused by RabbitMQ.
+    /// The `immediate` flag, which RabbitMQ refuses.
     pub immediate: bool,
 }
 
 /// `basic.deliver`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BasicDeliver<S> {
-    /// Whose delivery.
+    /// The consumer that receives the message.
     pub consumer_tag: S,
-    /// Its number on the channel.
+    /// The number of this delivery on its channel.
     pub delivery_tag: u64,
-    /// Whether it may have been delivered before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
-    /// Where the message was published to.
+    /// The exchange that the message was published to.
     pub exchange: S,
-    /// With which key.
+    /// The routing key that the message was published with.
     pub routing_key: S,
 }
 
 /// `basic.get-ok`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BasicGetOk<S> {
-    /// Its number on the channel.
+    /// The number of this delivery on its channel.
     pub delivery_tag: u64,
-    /// Whether it may have been delivered before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
-    /// Where the message was published to.
+    /// The exchange that the message was published to.
     pub exchange: S,
-    /// With which key.
+    /// The routing key that the message was published with.
     pub routing_key: S,
-    /// Ready messages left in the queue.
+    /// The number of ready messages left in the queue.
     pub message_count: u32,
 }
 
 /// `basic.return`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BasicReturn<S> {
-    /// Why, as a number.
+    /// The reply code that says why the message was returned.
     pub reply_code: u16,
-    /// Why, in words.
+    /// The reason as text.
     pub reply_text: S,
-    /// Where the message was published to.
+    /// The exchange that the message was published to.
     pub exchange: S,
-    /// With which key.
+    /// The routing key that the message was published with.
     pub routing_key: S,
 }
 
-/// `basic.ack`, of a delivery or, from the server, of a publish
+/// `basic.ack`: a client acknowledges a delivery, or the server confirms a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BasicAck {
-    /// Which one.
+    /// The delivery tag, or the sequence number of the publish.
     pub delivery_tag: u64,
-    /// And all before it.
+    /// Whether all lower tags are acknowledged too.
     pub multiple: bool,
 }
 
-/// `basic.nack`, of a delivery or, from the server, of a publish
+/// `basic.nack`: a client rejects a delivery, or the server rejects a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BasicNack {
-    /// Which one.
+    /// The delivery tag, or the sequence number of the publish.
     pub delivery_tag: u64,
-    /// And all before it.
+    /// Whether all lower tags are rejected too.
     pub multiple: bool,
-    /// Back to the queue instead of away.
+    /// Whether the message is requeued instead of discarded or dead-lettered.
     pub requeue: bool,
 }
 
 /// `basic.reject`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BasicReject {
-    /// Which one.
+    /// The delivery that is rejected.
     pub delivery_tag: u64,
-    /// Back to the queue instead of away.
+    /// Whether the message is requeued instead of discarded or dead-lettered.
     pub requeue: bool,
 }
 
 const BIT_0: u8 = 1;
 const BIT_1: u8 = 2;
 
-// Each `read` answers `None` when the arguments are shorter than the method's fields.
+// Each `read` returns `None` if the arguments are too short for the method's fields.
 
 impl<'a> BasicPublish<&'a [u8]> {
     #[inline]

@@ -1,21 +1,21 @@
-//! The content header: how large a body will be, and its properties.
+//! The content header frame, which carries a message's body size and properties.
 
 use crate::properties::{Properties, PropertyError, PropertyScan};
 use crate::wire::Reader;
 
-/// Class id, weight and body size: what every content header has.
+/// The size of the fixed fields: class id, weight and body size.
 pub(crate) const CONTENT_HEADER_BYTES_MIN: usize = 12;
 
 /// The id of the only class that carries content.
 pub const BASIC_CLASS_ID: u16 = 60;
 
-/// Why a payload is no content header.
+/// Why a payload is not a valid content header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContentHeaderFault {
-    /// Shorter than its fixed fields. `FrameDecoder` lets no such frame through.
+    /// The payload is shorter than the fixed fields. `FrameDecoder` rejects such frames earlier.
     #[error("the content header is truncated")]
     Truncated,
-    /// RabbitMQ answers 541 `INTERNAL_ERROR`.
+    /// The property block is invalid. RabbitMQ replies with 541 `INTERNAL_ERROR`.
     #[error(transparent)]
     Properties(#[from] PropertyError),
 }
@@ -23,24 +23,25 @@ pub enum ContentHeaderFault {
 /// A decoded content header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ContentHeader<'a> {
-    /// The class whose content this is; only 60 can be expected.
+    /// The class of the content. Only 60 (`basic`) is valid.
     pub class_id: u16,
-    /// Unused by the protocol; anything but 0 is refused by RabbitMQ.
+    /// Unused by the protocol. RabbitMQ refuses any value but 0.
     pub weight: u16,
-    /// Bytes of the body, over all its frames. Only announced: nothing backs it yet.
+    /// The total size of the body frames' payloads. This is only the peer's claim: none of these
+    /// bytes has arrived yet.
     pub body_size: u64,
-    /// The properties; empty when class or weight are not those of a message.
+    /// The properties. Empty unless the class is `basic` and the weight is 0.
     pub properties: Properties<'a>,
-    /// The deciding fields of the properties, found while checking them.
+    /// The properties that the broker acts on, collected during validation.
     pub scan: PropertyScan<'a>,
 }
 
 impl<'a> ContentHeader<'a> {
-    /// Decodes a header frame's payload and checks the property block. With another class or
-    /// weight than a message's the properties are not looked at, since nobody knows their shape.
+    /// Decodes the payload of a header frame and validates its property block. If the class is not
+    /// `basic` or the weight is not 0, the properties are skipped, because their layout is unknown.
     ///
     /// # Errors
-    /// Any [`ContentHeaderFault`].
+    /// Any [`ContentHeaderError`].
     #[inline(always)]
     pub fn decode(payload: &'a [u8]) -> Result<Self, ContentHeaderFault> {
         let mut reader = Reader::new(payload);
@@ -61,7 +62,8 @@ impl<'a> ContentHeader<'a> {
         })
     }
 
-    /// The body size that a header frame's payload announces, if it is a message's with just these properties.
+    /// Returns the body size in a header frame's payload if it is a message header whose property
+    /// block is byte for byte equal to `properties`. This avoids validating a repeated block again.
     #[inline(always)]
     #[must_use]
     pub fn body_size_with(payload: &[u8], properties: Properties<'_>) -> Option<u64> {

@@ -1,8 +1,8 @@
-//! Cutting whole frames out of a buffer.
+//! Splits a byte buffer into frames. The entry point is [`FrameDecoder::next`].
 //!
-//! Copies nothing and keeps nothing: the caller owns the buffer, offers what it has, and drops
-//! what was consumed. The announced size is judged before anything waits for it, so a buffer of
-//! [`FrameDecoder::buffer_bytes_max`] always suffices.
+//! The decoder copies nothing and buffers nothing. The caller owns the buffer, passes in the bytes
+//! it has, and discards those that were consumed. A frame's declared size is checked before its
+//! payload is awaited, so a buffer of [`FrameDecoder::buffer_bytes_max`] bytes is always enough.
 
 use crate::content_header::CONTENT_HEADER_BYTES_MIN;
 use crate::frame::{
@@ -10,20 +10,21 @@ use crate::frame::{
 };
 use crate::method::METHOD_IDS_BYTES;
 
-/// Cuts frames of at most the negotiated size.
+/// Decodes frames and enforces the negotiated maximum frame size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameDecoder {
     frame_size_max: u32,
 }
 
 impl FrameDecoder {
-    /// Takes the negotiated frame size in bytes, envelope included; 0 sets no limit.
+    /// Creates a decoder for the negotiated frame size in bytes, including the envelope. 0 means no
+    /// limit.
     #[must_use]
     pub const fn new(frame_size_max: u32) -> Self {
         Self { frame_size_max }
     }
 
-    /// The most bytes that may have to be in the buffer before a frame can be cut.
+    /// Returns the most bytes that a buffer may have to hold before a frame can be decoded.
     #[must_use]
     pub fn buffer_bytes_max(&self) -> usize {
         usize::try_from(self.payload_bytes_max())
@@ -31,11 +32,11 @@ impl FrameDecoder {
             .saturating_add(FRAME_ENVELOPE_BYTES)
     }
 
-    /// The size of the frame that `buffer` begins with, envelope included, as soon as its first
-    /// seven octets are there. Tells a reader how much to make room for.
+    /// Returns the size, including the envelope, of the frame at the start of `buffer`, or `None`
+    /// until its first seven octets have arrived. A reader can use it to reserve capacity.
     ///
     /// # Errors
-    /// [`FrameFault::TooLarge`].
+    /// [`FrameError::TooLarge`].
     pub fn frame_bytes(&self, buffer: &[u8]) -> Result<Option<usize>, FrameFault> {
         let Some((head, _)) = Head::read(buffer) else {
             return Ok(None);
@@ -44,13 +45,15 @@ impl FrameDecoder {
             .map(|payload_bytes| Some(payload_bytes.saturating_add(FRAME_ENVELOPE_BYTES)))
     }
 
-    /// Cuts the frame that `buffer` begins with; also answers how many bytes it took. `None`
-    /// while the frame is not whole.
+    /// Decodes the frame at the start of `buffer` and returns it with the number of bytes consumed.
+    /// Returns `None` while the frame is incomplete.
     ///
     /// # Errors
-    /// Any [`FrameFault`] except content on channel 0, which only its reader can judge
-    /// ([`FrameFault::unexpected`]). An oversized frame is refused from its first seven octets.
-    // Inlined by force: a call passes the answer through memory, a good part of its whole cost.
+    /// Any [`FrameError`]. An oversized frame is rejected as soon as its first seven octets have
+    /// arrived. Content frames on channel 0 are not rejected here: the caller does that with
+    /// [`FrameError::unexpected`].
+    // Always inlined: a call would return the result through memory, which is a large part of the
+    // cost of decoding.
     #[inline(always)]
     pub fn next<'a>(&self, buffer: &'a [u8]) -> Result<Option<(Frame<'a>, usize)>, FrameFault> {
         let Some((head, rest)) = Head::read(buffer) else {
@@ -73,8 +76,9 @@ impl FrameDecoder {
         )))
     }
 
-    /// The payload of the frame that `buffer` begins with and what is behind it, if that frame is whole, in order, and a
-    /// method or content of this kind and channel. What else it is, [`FrameDecoder::next`] says.
+    /// Returns the payload of the frame at the start of `buffer` and the bytes after the frame, if
+    /// it is a complete, valid method or content frame of this kind on this channel. Otherwise
+    /// returns `None`, and [`FrameDecoder::next`] reports what the frame is.
     #[inline(always)]
     #[must_use]
     pub fn expected<'a>(
@@ -101,8 +105,8 @@ impl FrameDecoder {
         usize::try_from(head.size).map_err(|_| self.too_large(head))
     }
 
-    // rabbitmq: eight octets more than the negotiated size are let through, so a client that
-    // takes frame_max for the size of the payload works.
+    // rabbitmq: accepts frames up to eight octets above the negotiated size, so clients that treat
+    // `frame_max` as the payload size work.
     #[inline]
     fn payload_bytes_max(&self) -> u32 {
         if self.frame_size_max == 0 {
@@ -124,7 +128,7 @@ impl FrameDecoder {
     }
 }
 
-/// The seven octets in front of a payload.
+/// The seven octets that precede a payload, not yet validated.
 #[derive(Clone, Copy)]
 struct Head {
     type_octet: u8,
@@ -167,7 +171,8 @@ fn classify<'a>(head: Head, payload: &'a [u8]) -> Result<Frame<'a>, FrameFault> 
     Ok(frame)
 }
 
-/// RabbitMQ takes a method or header frame without room for its ids for no frame at all.
+/// Returns the smallest valid payload size. RabbitMQ treats a method or header frame that is too
+/// short for its ids as an unknown frame.
 #[inline]
 const fn payload_bytes_min(kind: FrameKind) -> usize {
     match kind {

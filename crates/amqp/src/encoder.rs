@@ -1,9 +1,11 @@
-//! Appending whole frames, envelope included, to a buffer.
+//! Appends complete frames, including their envelopes, to a buffer.
 //!
-//! Everything that goes out with a message is written by hand and without allocation (the buffer
-//! itself may grow). A body can also stay where it is: the `…_spliced` forms write all octets
-//! round it and tell where its pieces belong, for a vectored write. Nothing is ever cleared or
-//! overwritten, and nothing is known of sockets.
+//! [`FrameEncoder`] writes the methods that carry a message, and the `encode_*` functions write all
+//! others. Frames that are sent for every message have hand-written encoders that do not allocate,
+//! except to grow the buffer. The existing contents of the buffer are never cleared or overwritten.
+//!
+//! The `*_spliced` methods avoid copying the body. They write everything around it and report, as a
+//! [`Splice`], where each part of the body belongs, so the caller can use a vectored write.
 
 use std::ops::Range;
 
@@ -20,59 +22,61 @@ use crate::properties::Properties;
 use crate::value::Table;
 use crate::wire::{put_length_prefixed, put_short_string};
 
-/// A whole heartbeat frame.
+/// A complete heartbeat frame.
 pub const HEARTBEAT_FRAME: [u8; FRAME_ENVELOPE_BYTES] =
     [FrameKind::Heartbeat as u8, 0, 0, 0, 0, 0, 0, FRAME_END];
 
-/// Octets of a content that are the same for every one: envelope of the header frame, its fixed
-/// fields, envelope of one body frame.
+/// The fixed overhead of a message's content: the header frame's envelope and fixed fields, and the
+/// envelope of one body frame.
 const CONTENT_FIXED_BYTES: usize = 2 * FRAME_ENVELOPE_BYTES + 12;
 
-/// Writes frames of at most the negotiated size.
+/// Encodes messages and splits their bodies at the negotiated frame size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameEncoder {
-    /// Body bytes of a full frame, at least one.
+    /// The number of body bytes in a full frame, at least 1.
     body_bytes_max: usize,
 }
 
 /// A message's property block and body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content<'a> {
-    /// The property block, written as it is.
+    /// The property block, which is written unchanged.
     pub properties: Properties<'a>,
     /// The body.
     pub body: &'a [u8],
 }
 
-/// A message's property block and the size of a body that stays where it is.
+/// A message's property block and the size of a body that is not copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ContentByReference<'a> {
-    /// The property block, written as it is.
+    /// The property block, which is written unchanged.
     pub properties: Properties<'a>,
-    /// Bytes of the body.
+    /// The size of the body in bytes.
     pub body_bytes: usize,
 }
 
-/// A piece of a body that belongs between written octets.
+/// A part of a body, and the position in the encoded output at which it must be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Splice {
-    /// Where in the output buffer: in front of the octet at this place.
+    /// The offset in the output buffer before which the part is inserted.
     pub at: usize,
-    /// Which bytes of the body.
+    /// The range of the body to insert.
     pub body: Range<usize>,
 }
 
-/// Where the first of a row of deliveries was written.
+/// The position of an encoded `basic.deliver` frame in the output buffer.
+/// [`FrameEncoder::deliver_next`] copies that frame for the deliveries that follow it.
 #[derive(Clone, Debug)]
 pub struct FirstDelivery {
     channel: u16,
     method: Range<usize>,
-    /// From the beginning of the frame.
+    /// The offset of the delivery tag from the start of the frame.
     tag_at: usize,
 }
 
 impl FrameEncoder {
-    /// Takes the negotiated frame size in bytes, envelope included; 0 sets no limit.
+    /// Creates an encoder for the negotiated frame size in bytes, including the envelope. 0 means
+    /// no limit.
     #[must_use]
     pub fn new(frame_size_max: u32) -> Self {
         let frame_bytes_max = if frame_size_max == 0 {
@@ -87,7 +91,7 @@ impl FrameEncoder {
         Self { body_bytes_max }
     }
 
-    /// `basic.deliver` with its content.
+    /// Appends `basic.deliver` and its content.
     #[inline]
     pub fn deliver<S: AsRef<[u8]>>(
         &self,
@@ -101,7 +105,8 @@ impl FrameEncoder {
         self.put_content(out, channel, content);
     }
 
-    /// Begins a row of deliveries that differ in tag and content only, with this one.
+    /// Appends the first of a run of deliveries that differ only in delivery tag and content.
+    /// Returns the template for [`FrameEncoder::deliver_next`].
     #[inline]
     pub fn deliver_first<S: AsRef<[u8]>>(
         &self,
@@ -119,10 +124,11 @@ impl FrameEncoder {
         }
     }
 
-    /// One more of a row: its method frame is copied from the first.
+    /// Appends another delivery of a run. Its method frame is a copy of the first one with a new
+    /// delivery tag.
     ///
     /// # Panics
-    /// The first one is not in `out` any more.
+    /// If the first delivery is no longer in `out`.
     #[inline]
     pub fn deliver_next(
         &self,
@@ -139,7 +145,7 @@ impl FrameEncoder {
         self.put_content(out, first.channel, content);
     }
 
-    /// `basic.get-ok` with its content.
+    /// Appends `basic.get-ok` and its content.
     pub fn get_ok<S: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -152,7 +158,7 @@ impl FrameEncoder {
         self.put_content(out, channel, content);
     }
 
-    /// `basic.return` with its content.
+    /// Appends `basic.return` and its content.
     pub fn return_<S: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -165,7 +171,7 @@ impl FrameEncoder {
         self.put_content(out, channel, content);
     }
 
-    /// `basic.publish` with its content.
+    /// Appends `basic.publish` and its content.
     #[inline]
     pub fn publish<S: AsRef<[u8]>>(
         &self,
@@ -179,8 +185,8 @@ impl FrameEncoder {
         self.put_content(out, channel, content);
     }
 
-    /// [`FrameEncoder::deliver`] without copying the body: `place` is called for each piece of
-    /// it, in order.
+    /// Like [`FrameEncoder::deliver`], but does not copy the body. Calls `place` for each part of
+    /// the body, in order.
     pub fn deliver_spliced<S: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -193,7 +199,7 @@ impl FrameEncoder {
         self.splice_content(out, channel, content, place);
     }
 
-    /// [`FrameEncoder::get_ok`] without copying the body.
+    /// Like [`FrameEncoder::get_ok`], but does not copy the body.
     pub fn get_ok_spliced<S: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -206,7 +212,7 @@ impl FrameEncoder {
         self.splice_content(out, channel, content, place);
     }
 
-    /// [`FrameEncoder::return_`] without copying the body.
+    /// Like [`FrameEncoder::return_`], but does not copy the body.
     pub fn return_spliced<S: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -219,7 +225,7 @@ impl FrameEncoder {
         self.splice_content(out, channel, content, place);
     }
 
-    /// [`FrameEncoder::publish`] without copying the body.
+    /// Like [`FrameEncoder::publish`], but does not copy the body.
     pub fn publish_spliced<S: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -232,8 +238,8 @@ impl FrameEncoder {
         self.splice_content(out, channel, content, place);
     }
 
-    // rabbitmq: a header frame may be larger than the negotiated size; it is never split. An
-    // empty body has no frame.
+    // rabbitmq: a header frame is never split, even if it exceeds the negotiated size. An empty
+    // body has no body frame.
     #[inline(always)]
     fn put_content(&self, out: &mut Vec<u8>, channel: u16, content: Content<'_>) {
         put_content_header(out, channel, content.properties, content.body.len());
@@ -271,20 +277,20 @@ impl FrameEncoder {
     }
 }
 
-/// `basic.ack`: of a delivery, or a confirm.
+/// Appends `basic.ack`, which acknowledges a delivery or confirms a publish.
 #[inline]
 pub fn encode_ack(out: &mut Vec<u8>, channel: u16, ack: BasicAck) {
     put_settlement(out, channel, 80, ack.delivery_tag, u8::from(ack.multiple));
 }
 
-/// `basic.nack`: of a delivery, or a refused publish.
+/// Appends `basic.nack`, which rejects a delivery or a publish.
 #[inline]
 pub fn encode_nack(out: &mut Vec<u8>, channel: u16, nack: BasicNack) {
     let bits = u8::from(nack.multiple) | u8::from(nack.requeue) << 1;
     put_settlement(out, channel, 120, nack.delivery_tag, bits);
 }
 
-/// `basic.reject`
+/// Appends `basic.reject`.
 #[inline]
 pub fn encode_reject(out: &mut Vec<u8>, channel: u16, reject: BasicReject) {
     put_settlement(
@@ -296,13 +302,14 @@ pub fn encode_reject(out: &mut Vec<u8>, channel: u16, reject: BasicReject) {
     );
 }
 
-/// Any method whose table, if it has one, is the empty one or that of `amq-protocol`.
+/// Appends any method. Its table field, if it has one, is encoded by `amq-protocol`. To send a
+/// [`Table`], use [`encode_method_with_table`].
 pub fn encode_method(out: &mut Vec<u8>, channel: u16, call: &AMQPClass) {
     put_method_frame(out, channel, &payload_of(call));
 }
 
-/// A method with a table of ours in the place of its own, which must be left empty. A method
-/// that has no table goes out without one.
+/// Appends a method with `table` in place of its own table field, which must be empty. If the
+/// method has no table field, `table` is ignored.
 pub fn encode_method_with_table(out: &mut Vec<u8>, channel: u16, call: &AMQPClass, table: &Table) {
     let bare = payload_of(call);
     match table_place(&bare) {
@@ -340,7 +347,7 @@ fn put_method_frame(out: &mut Vec<u8>, channel: u16, payload: &[u8]) {
     out.push(FRAME_END);
 }
 
-/// The methods that carry content. `frame_bytes` counts the frame's envelope.
+/// A method that carries content. `frame_bytes` includes the frame's envelope.
 trait ContentMethod {
     fn frame_bytes(&self) -> usize;
     fn put(&self, out: &mut Vec<u8>, channel: u16);
@@ -427,11 +434,12 @@ impl<S: AsRef<[u8]>> ContentMethod for BasicReturn<S> {
     }
 }
 
-/// The size of a method frame with so many fixed argument octets and these short strings.
+/// Returns the size of a method frame whose arguments are `fixed_bytes` of fixed-size fields and
+/// these short strings.
 #[inline]
 fn method_frame_bytes(fixed_bytes: usize, strings: &[&[u8]]) -> usize {
     const SHORT_STRING_BYTES_MAX: usize = crate::strings::SHORT_STRING_BYTES_MAX;
-    // The same cut as `put_short_string` makes, so the announced size is always true.
+    // Truncates like `put_short_string`, so the declared frame size is always correct.
     let strings_bytes: usize = strings
         .iter()
         .map(|bytes| 1 + bytes.len().min(SHORT_STRING_BYTES_MAX))
@@ -467,7 +475,7 @@ fn frame_header(kind: FrameKind, channel: u16, payload_bytes: usize) -> [u8; FRA
     [kind as u8, c1, c0, s3, s2, s1, s0]
 }
 
-/// Frame header and ids of a method of class basic.
+/// Appends the frame header, class id and method id of a method of class `basic`.
 #[inline]
 fn put_method_ids(out: &mut Vec<u8>, channel: u16, method: u8, frame_bytes: usize) {
     const CLASS: u8 = BASIC_CLASS_ID as u8;

@@ -1,17 +1,15 @@
-//! Octets as RabbitMQ's error texts show them: the notation of Erlang binaries, line breaks
-//! included.
-//!
-//! Knows nothing of what the octets are.
+//! Formats bytes as Erlang prints binaries, including its line breaks. RabbitMQ's error texts use
+//! this notation.
 
 use std::fmt::Write as _;
 
-/// The column that Erlang's printer keeps clear when it lists numbers.
+/// Erlang's printer wraps a list of numbers before it reaches this column.
 const COLUMNS_MAX: usize = 80;
 
-/// Appends `<<>>`, `<<"abc">>` where all is printable, `<<"é"/utf8>>` where the text is beyond
-/// ASCII, else `<<0,1,2>>`. Long lists of numbers are broken as Erlang breaks them, which depends
-/// on how much stands in `text` already.
-// erlang: ~tp of a binary, tried with +pc unicode as RabbitMQ runs
+/// Appends `<<>>` for no bytes, `<<"abc">>` for printable text, `<<"é"/utf8>>` for printable text
+/// beyond ASCII, and `<<0,1,2>>` otherwise. Long lists of numbers wrap as in Erlang, which depends
+/// on the current length of `text`.
+// erlang: `~tp` of a binary, checked with `+pc unicode`, the option that RabbitMQ runs with
 pub(crate) fn push_binary(text: &mut String, octets: &[u8]) {
     text.push_str("<<");
     if !octets.is_empty() {
@@ -20,11 +18,11 @@ pub(crate) fn push_binary(text: &mut String, octets: &[u8]) {
     text.push_str(">>");
 }
 
-/// Octets that the longest reply text has room for.
+/// The most octets to print. More do not fit in a reply text.
 const OCTETS_SHOWN_MAX: usize = 128;
 
-/// Appends a binary as numbers, whatever it holds, and on one line. What is beyond the longest
-/// reply text is left out.
+/// Appends a binary as numbers on one line, even if it is printable. Octets that cannot fit in a
+/// reply text are omitted.
 // erlang: ~w of a binary
 pub(crate) fn push_octets(text: &mut String, octets: &[u8]) {
     text.push_str("<<");
@@ -46,7 +44,7 @@ fn push_content(text: &mut String, octets: &[u8]) {
             text.push_str("/utf8");
         }
     } else if octets.iter().all(|octet| is_printable(char::from(*octet))) {
-        // Erlang takes what is no UTF-8 for Latin-1.
+        // Erlang treats bytes that are not UTF-8 as Latin-1.
         push_quoted(text, octets.iter().copied().map(char::from));
     } else {
         push_numbers(text, octets);

@@ -1,30 +1,30 @@
-//! The envelope of a frame, and the eight octets that open a connection.
+//! Frames, framing errors, and the protocol header that opens a connection.
 //!
-//! Knows types, sizes and the end octet; what a payload says is the business of `method` and
-//! `content_header`.
+//! The *envelope* of a frame is everything but its payload: the type, channel and size before it,
+//! and the end octet after it. Payloads are decoded in `method` and `content_header`.
 
 use std::fmt;
 
 use crate::erlang_notation::push_binary;
 use crate::reply_code::ReplyCode;
 
-/// Octets of a frame round its payload: type, channel, size in front, the end octet behind.
+/// The size of a frame without its payload: type, channel, size and end octet.
 pub const FRAME_ENVELOPE_BYTES: usize = FRAME_HEADER_BYTES + 1;
 
-/// Octets in front of a payload.
+/// The size of the fields before the payload.
 pub(crate) const FRAME_HEADER_BYTES: usize = 7;
 
 /// The last octet of every frame.
 pub const FRAME_END: u8 = 0xCE;
 
-/// What a client says first when it wants AMQP 0-9-1, and what the server says to one that
-/// asked for something else.
+/// The first bytes that an AMQP 0-9-1 client sends. The server also sends them in reply to a
+/// request for another protocol.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
 
-/// How many payload octets an error text shows.
+/// The most payload octets that an error text shows.
 const SNIPPET_BYTES_MAX: usize = 16;
 
-/// What a frame carries.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum FrameKind {
@@ -32,14 +32,14 @@ pub enum FrameKind {
     Method = 1,
     /// A content header.
     Header = 2,
-    /// Octets of a body.
+    /// A part of a message body.
     Body = 3,
-    /// A sign of life.
+    /// A heartbeat.
     Heartbeat = 8,
 }
 
 impl FrameKind {
-    /// The kind with this type octet.
+    /// Returns the kind for a type octet, or `None` if the type is unknown.
     #[inline]
     #[must_use]
     pub const fn from_octet(octet: u8) -> Option<Self> {
@@ -53,18 +53,18 @@ impl FrameKind {
     }
 }
 
-/// A whole frame in somebody's buffer.
+/// A complete frame, borrowed from the caller's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What it carries.
+    /// The frame type.
     pub kind: FrameKind,
-    /// The channel; 0 is the connection itself.
+    /// The channel number. Channel 0 is the connection itself.
     pub channel: u16,
-    /// What stands between size and end octet.
+    /// The bytes between the size field and the end octet.
     pub payload: &'a [u8],
 }
 
-/// The payload octets that an error text shows: at most sixteen.
+/// The first sixteen octets of a payload at most, kept for an error text.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Snippet {
     octets: [u8; SNIPPET_BYTES_MAX],
@@ -86,7 +86,7 @@ impl Snippet {
         }
     }
 
-    /// The octets.
+    /// Returns the octets that were kept.
     #[must_use]
     pub fn octets(&self) -> &[u8] {
         self.octets.get(..self.shown).unwrap_or(&self.octets)
@@ -100,7 +100,7 @@ impl fmt::Debug for Snippet {
     }
 }
 
-/// `type 1, all octets = <<…>>` or `type 1, first 16 octets = <<…>>`.
+/// Formats `type 1, all octets = <<…>>` or `type 1, first 16 octets = <<…>>`.
 fn shown(type_octet: &u8, snippet: &Snippet) -> String {
     let how_many = if snippet.cut { "first 16" } else { "all" };
     let mut text = format!("type {type_octet}, {how_many} octets = ");
@@ -108,34 +108,34 @@ fn shown(type_octet: &u8, snippet: &Snippet) -> String {
     text
 }
 
-/// The peer sent what is no frame, or a frame that may not be. Ends the connection; nothing
-/// behind it can be read. The displayed text is RabbitMQ's explanation.
+/// The peer sent a malformed or misplaced frame. This ends the connection, and the bytes after the
+/// frame are not processed. The `Display` text is RabbitMQ's explanation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameFault {
-    /// The announced payload does not fit the negotiated frame size.
+    /// The declared payload size exceeds the negotiated frame size.
     #[error("type {type_octet}, all octets = <<>>: {{frame_too_large,{size},{max}}}")]
     TooLarge {
-        /// The frame's type as announced, whether it exists or not.
+        /// The type octet as sent, which may be invalid.
         type_octet: u8,
-        /// The channel as announced.
+        /// The channel number as sent.
         channel: u16,
-        /// Announced payload bytes.
+        /// The declared payload size in bytes.
         size: u32,
-        /// Payload bytes of a full frame: the negotiated size less the envelope.
+        /// The payload size of a full frame: the negotiated size minus the envelope.
         max: u32,
     },
-    /// The octet behind the payload is not [`FRAME_END`].
+    /// The octet after the payload is not [`FRAME_END`].
     #[error("{}: {{invalid_frame_end_marker,{end_octet}}}", shown(.type_octet, .snippet))]
     InvalidEnd {
         /// The frame's type as sent.
         type_octet: u8,
-        /// The octet in the end's place.
+        /// The octet that was found instead.
         end_octet: u8,
         /// The beginning of the payload.
         snippet: Snippet,
     },
-    /// No such frame type, a heartbeat with payload, or a method or header frame that is too
-    /// short for its ids.
+    /// The frame has an unknown type, is a heartbeat with a payload, or is a method or header frame
+    /// that is too short for its ids.
     #[error("{}: unknown_frame", shown(.type_octet, .snippet))]
     Unknown {
         /// The frame's type as sent.
@@ -143,7 +143,8 @@ pub enum FrameFault {
         /// The beginning of the payload.
         snippet: Snippet,
     },
-    /// A good frame that may not come on this channel: a heartbeat on any but 0, content on 0.
+    /// A well-formed frame on the wrong channel: a heartbeat on a channel other than 0, or content
+    /// on channel 0.
     #[error("{}", shown(.type_octet, .snippet))]
     Unexpected {
         /// The frame's type.
@@ -154,7 +155,7 @@ pub enum FrameFault {
 }
 
 impl FrameFault {
-    /// The fault of a frame that is well-formed but may not come where it came.
+    /// Creates the error for a well-formed frame that is not allowed where it arrived.
     #[must_use]
     pub fn unexpected(frame: &Frame<'_>) -> Self {
         Self::Unexpected {
@@ -163,7 +164,7 @@ impl FrameFault {
         }
     }
 
-    /// The code to close the connection with.
+    /// Returns the reply code to close the connection with.
     #[must_use]
     pub const fn reply_code(&self) -> ReplyCode {
         match self {
@@ -174,28 +175,28 @@ impl FrameFault {
         }
     }
 
-    /// RabbitMQ's explanation, without the code's name.
+    /// Returns RabbitMQ's explanation, without the name of the reply code.
     #[must_use]
     pub fn explanation(&self) -> String {
         self.to_string()
     }
 }
 
-/// What the first eight octets of a connection ask for.
+/// The protocol that the first eight octets of a connection request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolHeader {
     /// AMQP 0-9-1.
     Amqp091,
-    /// AMQP 0-9, which RabbitMQ serves as if 0-9-1 had been asked for.
+    /// AMQP 0-9, which RabbitMQ treats as a request for 0-9-1.
     Amqp09,
     /// AMQP 1.0 with this protocol id (0 plain, 2 TLS, 3 SASL).
     Amqp10 {
-        /// The id.
+        /// The protocol id.
         protocol_id: u8,
     },
-    /// Begins with `AMQP` and asks for a version that is none of these.
+    /// The header starts with `AMQP` but requests another version.
     OtherVersion {
-        /// The four octets behind `AMQP`.
+        /// The four octets after `AMQP`.
         asked: [u8; 4],
     },
     /// Not AMQP at all.
@@ -203,7 +204,7 @@ pub enum ProtocolHeader {
 }
 
 impl ProtocolHeader {
-    /// Reads the first eight octets; `None` while there are fewer.
+    /// Parses the first eight octets. Returns `None` if there are fewer.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let [a, m, q, p, asked @ ..] = *bytes.first_chunk::<8>()?;
@@ -218,7 +219,7 @@ impl ProtocolHeader {
         })
     }
 
-    /// Whether the connection goes on with `connection.start`.
+    /// Returns whether the server accepts this protocol and continues with `connection.start`.
     #[must_use]
     pub const fn is_served(&self) -> bool {
         matches!(self, Self::Amqp091 | Self::Amqp09)

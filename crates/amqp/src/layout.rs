@@ -1,15 +1,16 @@
-//! Which fields each method has, in order.
+//! The field types of each method, in wire order.
 //!
-//! With it, arguments can be checked before `amq-protocol` sees them: it reports every fault as
-//! the same error, and it follows nested tables by recursion without a bound. A payload that
-//! passed [`Layout::walk`] has valid lengths and text, and the place of its table is known, so
-//! the table can be decoded by our own code and kept away from `amq-protocol`.
+//! They are used to validate arguments before `amq-protocol` parses them, because that crate
+//! reports every problem as the same error and follows nested tables with unbounded recursion. A
+//! payload that passed [`Layout::validate`] has valid lengths and valid UTF-8, and the position of
+//! its table is known. This crate can then decode the table itself and never pass it to
+//! `amq-protocol`.
 
 use std::ops::Range;
 
 use crate::wire::Reader;
 
-/// The type of one field. Consecutive bits share octets and count as one `Octet`.
+/// The type of one field. Consecutive bit fields are packed together and count as one `Octet`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Slot {
     Octet,
@@ -21,16 +22,16 @@ pub(crate) enum Slot {
     Table,
 }
 
-/// Why arguments do not fit their layout.
+/// Why arguments do not match their layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Misfit {
-    /// Too short or too long.
+    /// The arguments are too short or too long.
     Length,
     /// A short string is not UTF-8.
     NotUtf8,
 }
 
-/// What a class and method id name.
+/// The result of looking up a class id and a method id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
     UnknownClass,
@@ -39,7 +40,7 @@ pub(crate) enum Layout {
 }
 
 impl Layout {
-    /// The fields of a method, both directions.
+    /// Looks up the fields of a method. Covers methods of both the client and the server.
     // amqp 1.3 to 1.9, with RabbitMQ's extensions
     pub(crate) const fn of(class: u16, method: u16) -> Self {
         use Slot::{LongString, Octet, ShortString, Table};
@@ -101,8 +102,8 @@ impl Layout {
         })
     }
 
-    /// Checks arguments against a method's fields; answers where in them the table stands, its
-    /// four length octets included.
+    /// Validates arguments against a method's fields. Returns the range of the table in the
+    /// arguments, including its four length octets, if the method has one.
     pub(crate) fn walk(slots: &[Slot], arguments: &[u8]) -> Result<Option<Range<usize>>, Misfit> {
         let mut reader = Reader::new(arguments);
         let mut table = None;
@@ -146,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// Arguments with something in every field.
+    /// Returns arguments with a non-empty value in every field.
     fn filled(slots: &[Slot]) -> Vec<u8> {
         let fill = |slot: &Slot| match slot {
             Slot::Octet => vec![1],

@@ -1,9 +1,17 @@
-//! AMQP 0-9-1 on the wire, sans-io: bytes in, values out, and back.
+//! The AMQP 0-9-1 codec, in RabbitMQ's dialect: frames, methods, content headers, properties and
+//! field tables.
 //!
-//! Knows frames, methods, content headers, property blocks and field tables as RabbitMQ speaks
-//! them. Must not know sockets, tokio, channels' states or queues: callers bring the bytes and
-//! carry out what they mean. Frames and bodies are never copied on the way in; the methods that
-//! come with every message neither allocate nor go through `amq-protocol`, which decodes the rest.
+//! The crate does no I/O and has no connection or channel state. Callers supply the bytes and act
+//! on the decoded values.
+//!
+//! - To decode, split a buffer with [`FrameDecoder`], then pass each payload to [`Method::decode`]
+//!   or [`ContentHeader::decode`].
+//! - To encode, use [`FrameEncoder`] for messages and [`encode_method`] for other methods.
+//! - [`Properties`] reads a message's properties in place, and [`PropertiesBuilder`] changes them.
+//! - [`Table`] and [`Value`] represent headers and arguments.
+//!
+//! Decoding never copies frames or bodies. The methods that are sent for every message have
+//! hand-written codecs that do not allocate. The `amq-protocol` crate handles all other methods.
 #![deny(clippy::indexing_slicing)]
 #![cfg_attr(test, allow(clippy::indexing_slicing))]
 
@@ -45,7 +53,7 @@ pub use frame::{
 pub use method::{Method, MethodFault, OtherMethod};
 pub use reply_code::{ReplyCode, ReplyScope, reply_text};
 
-/// The other methods' types, as `amq-protocol` defines them.
+/// The types of all other methods, as `amq-protocol` defines them.
 pub use amq_protocol::protocol;
-/// `amq-protocol`'s strings and tables, of which those types are made.
+/// The string and table types that `amq-protocol` uses in its methods.
 pub use amq_protocol::types as protocol_types;

@@ -1,8 +1,9 @@
-//! Methods: what a method frame's payload says.
+//! Decodes the payload of a method frame. The entry point is [`Method::decode`].
 //!
-//! The methods that come with every message are read by hand, borrowed and without allocation;
-//! all others go through `amq-protocol`. Tables never do: it would lose order, types and
-//! duplicate keys, so they are decoded by our own code and stand beside the method.
+//! The methods that are sent for every message have hand-written decoders that borrow from the
+//! payload and do not allocate. All others are parsed by `amq-protocol`. Their tables are not,
+//! because that crate would lose the order, the types and duplicate keys. This crate decodes the
+//! table and returns it next to the method.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -20,7 +21,7 @@ use crate::table_codec::TableError;
 use crate::value::Table;
 use crate::wire::Reader;
 
-/// Class id and method id, which open every method frame's payload.
+/// The size of the class id and method id at the start of every method frame's payload.
 pub(crate) const METHOD_IDS_BYTES: usize = 4;
 
 /// A decoded method.
@@ -40,27 +41,27 @@ pub enum Method<'a> {
     BasicGetOk(BasicGetOk<&'a str>),
     /// `basic.return`
     BasicReturn(BasicReturn<&'a str>),
-    /// Every other method; boxed to keep the ones above small.
+    /// Any other method. It is boxed to keep the enum small.
     Other(Box<OtherMethod>),
 }
 
-/// A method that does not come with every message.
+/// A method that is not on the per-message path.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OtherMethod {
     /// The method. Its own table field is always empty: see [`OtherMethod::table`].
     pub call: AMQPClass,
-    /// The arguments of declare, bind, unbind and consume, or the properties of start and
-    /// start-ok, as they were sent; empty for methods that have no table.
+    /// The arguments of declare, bind, unbind and consume, or the properties of start and start-ok,
+    /// as they were sent. Empty for methods without a table.
     pub table: Table,
 }
 
-/// Why a payload is no method. Ends the connection.
+/// Why a payload is not a valid method. Each of these errors ends the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MethodFault {
-    /// RabbitMQ drops the socket without a word.
+    /// The class does not exist. RabbitMQ drops the socket without sending `connection.close`.
     #[error("unknown class {class}")]
     UnknownClass {
-        /// Its id.
+        /// The class id.
         class: u16,
     },
     /// The class exists, the method does not.
@@ -71,7 +72,7 @@ pub enum MethodFault {
         /// The method id.
         method: u16,
     },
-    /// The arguments are cut short, overlong, or hold a table that is none.
+    /// The arguments are truncated, have trailing bytes, or contain an invalid table.
     #[error("malformed arguments of method {class}/{method}")]
     Malformed {
         /// The class id.
@@ -90,8 +91,9 @@ pub enum MethodFault {
 }
 
 impl MethodFault {
-    /// The code to close the connection with; `None` means to drop it without a close.
-    // rabbitmq: arguments that cannot be decoded crash its reader on channel 0
+    /// Returns the reply code to close the connection with. `None` means that the socket is dropped
+    /// without `connection.close`.
+    // rabbitmq: on channel 0, arguments that cannot be decoded crash its reader process
     #[must_use]
     pub const fn reply_code(&self, channel: u16) -> Option<ReplyCode> {
         match self {
@@ -101,8 +103,8 @@ impl MethodFault {
         }
     }
 
-    /// RabbitMQ's explanation, given the payload that could not be decoded; empty where there is
-    /// none. For a table that is nested too deep, the explanation names the limit.
+    /// Returns RabbitMQ's explanation for the payload that failed to decode, or an empty string if
+    /// RabbitMQ gives none. For a table that is nested too deeply, the explanation names the limit.
     #[must_use]
     pub fn explanation(&self, channel: u16, payload: &[u8]) -> String {
         let arguments = payload.get(METHOD_IDS_BYTES..).unwrap_or_default();
@@ -121,7 +123,8 @@ impl MethodFault {
         }
     }
 
-    /// Class id and method id to name in the close; 0 and 0 where RabbitMQ names none.
+    /// Returns the class id and method id to report in the close, or `(0, 0)` where RabbitMQ
+    /// reports none.
     #[must_use]
     pub const fn ids(&self, channel: u16) -> (u16, u16) {
         match *self {
@@ -139,7 +142,7 @@ impl<'a> Method<'a> {
     /// Decodes a method frame's payload.
     ///
     /// # Errors
-    /// Any [`MethodFault`].
+    /// Any [`MethodError`].
     #[inline]
     pub fn decode(payload: &'a [u8]) -> Result<Self, MethodFault> {
         let mut reader = Reader::new(payload);
@@ -184,7 +187,8 @@ impl<'a> Method<'a> {
         }
     }
 
-    /// A `basic.publish` whose names need not be UTF-8; `None` for anything else.
+    /// Decodes `basic.publish` without requiring its names to be UTF-8. Returns `None` for any
+    /// other payload.
     #[must_use]
     pub fn raw_publish(payload: &'a [u8]) -> Option<BasicPublish<&'a [u8]>> {
         let mut reader = Reader::new(payload);
@@ -193,7 +197,7 @@ impl<'a> Method<'a> {
         whole(publish, &reader)
     }
 
-    /// A `basic.deliver` whose names are not looked at; `None` for anything else.
+    /// Decodes `basic.deliver` without validating its names. Returns `None` for any other payload.
     #[inline]
     #[must_use]
     pub fn raw_deliver(payload: &'a [u8]) -> Option<BasicDeliver<&'a [u8]>> {
@@ -203,7 +207,8 @@ impl<'a> Method<'a> {
         whole(deliver, &reader)
     }
 
-    /// A sound `basic.ack`; `None` for anything else, which is not decoded.
+    /// Decodes a well-formed `basic.ack`. Returns `None` for any other payload, without decoding
+    /// it.
     #[inline]
     #[must_use]
     pub fn ack(payload: &[u8]) -> Option<BasicAck> {
@@ -213,7 +218,7 @@ impl<'a> Method<'a> {
         whole(ack, &reader)
     }
 
-    /// Class id and method id of a payload, whether it can be decoded or not.
+    /// Returns the class id and method id of a payload, even if its arguments are invalid.
     #[must_use]
     pub fn ids(payload: &[u8]) -> Option<(u16, u16)> {
         let mut reader = Reader::new(payload);
@@ -221,7 +226,8 @@ impl<'a> Method<'a> {
     }
 }
 
-/// What was read, if nothing is left behind it: overlong arguments are malformed, too.
+/// Returns the decoded value only if the reader is empty, because trailing bytes also make
+/// arguments malformed.
 #[inline]
 fn whole<T>(read: Option<T>, reader: &Reader<'_>) -> Option<T> {
     read.filter(|_| reader.is_empty())
@@ -251,7 +257,7 @@ fn decode_other<'a>(class: u16, method: u16, payload: &[u8]) -> Result<Method<'a
     }
 }
 
-/// Whether the arguments of a method hold a table that exceeds the nesting limit.
+/// Returns whether the arguments of a method contain a table that exceeds the nesting limit.
 fn has_too_deep_table(class: u16, method: u16, arguments: &[u8]) -> bool {
     let Layout::Known(slots) = Layout::of(class, method) else {
         return false;
@@ -263,7 +269,8 @@ fn has_too_deep_table(class: u16, method: u16, arguments: &[u8]) -> bool {
     matches!(Table::decode_prefixed(table), Err(TableError::TooDeep))
 }
 
-/// Decodes the table at `place` of the arguments, and makes a payload with an empty one instead.
+/// Decodes the table in the range `place` of the arguments. Also returns a copy of the payload with
+/// an empty table in that position.
 fn take_table(payload: &[u8], place: Range<usize>) -> Option<(Table, Cow<'_, [u8]>)> {
     const NO_ENTRIES: [u8; 4] = [0; 4];
     let (before, rest) = payload.split_at_checked(METHOD_IDS_BYTES + place.start)?;

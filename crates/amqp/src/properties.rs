@@ -1,8 +1,9 @@
-//! The property block of a content header: two flag octets and the fields they announce.
+//! The *property block* of a content header: a two-octet flag word, followed by the fields whose
+//! flags are set.
 //!
-//! A block stays the bytes that came in and is handed on as such; fields are read from it on
-//! demand. Knows the fields' places and types, not what a broker does with them. Short strings
-//! are plain bytes: RabbitMQ checks no UTF-8 here.
+//! [`Properties`] keeps the block as the bytes that arrived, so it can be forwarded unchanged, and
+//! reads fields on demand. Short strings are returned as bytes, because RabbitMQ does not check
+//! properties for UTF-8.
 
 mod builder;
 
@@ -12,22 +13,22 @@ use crate::table_codec::{Spelling, TableError};
 use crate::value::{Table, Value};
 use crate::wire::Reader;
 
-/// Why bytes are not a property block. RabbitMQ answers each with 541 `INTERNAL_ERROR`.
+/// Why bytes are not a valid property block. RabbitMQ replies to each with 541 `INTERNAL_ERROR`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertyError {
-    /// Flag bit 0 announces a second flag word, which no property needs.
+    /// Flag bit 0 is set. It means that a second flag word follows, which no property needs.
     #[error("the property flags have the continuation bit set, which is not supported")]
     Continued,
-    /// A field reaches beyond the block.
+    /// A field extends past the end of the block.
     #[error("the property block is truncated")]
     Truncated,
     /// Bytes are left after the last field.
     #[error("unexpected data after the last property (length {bytes})")]
     Overlong {
-        /// How many.
+        /// The number of extra bytes.
         bytes: usize,
     },
-    /// The headers are not a table.
+    /// The headers are not a valid table.
     #[error("headers: {0}")]
     Headers(#[from] TableError),
 }
@@ -71,13 +72,13 @@ impl Field {
         Self::ClusterId,
     ];
 
-    /// This field's bit of the flag word.
+    /// Returns this field's bit in the flag word.
     #[inline]
     pub(crate) const fn flag(self) -> u16 {
         0x8000 >> self as u8
     }
 
-    /// Reads past this field; answers its bytes without a length prefix.
+    /// Consumes this field and returns its bytes without the length prefix.
     #[inline]
     fn read<'a>(self, reader: &mut Reader<'a>) -> Option<&'a [u8]> {
         match self {
@@ -95,40 +96,40 @@ const CONTINUATION_FLAG: u16 = 1;
 /// The block of a message without properties.
 const EMPTY: &[u8] = &[0, 0];
 
-/// A property block as it is on the wire, borrowed.
+/// A borrowed property block in wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Properties<'a> {
     raw: &'a [u8],
 }
 
-/// The few fields that decide what happens to a published message, read in one pass.
+/// The properties that the broker acts on when a message is published, read in one pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PropertyScan<'a> {
-    /// 2 means persistent; any other number and none mean transient.
+    /// 2 means persistent. Any other value, or none, means transient.
     pub delivery_mode: Option<u8>,
-    /// As published, not yet limited by any queue.
+    /// The priority as published, before a queue's maximum is applied.
     pub priority: Option<u8>,
-    /// Milliseconds as decimal text, unchecked.
+    /// The message TTL in milliseconds, as decimal text. Not validated.
     pub expiration: Option<&'a [u8]>,
-    /// Whether a headers table exists, be it empty.
+    /// Whether there is a headers table, even an empty one.
     pub has_headers: bool,
-    /// How the values of the headers are written; not looked at by [`Properties::scan`].
+    /// Whether the header values are encoded canonically. [`Properties::scan`] does not set this.
     pub spelling: Spelling,
-    /// Who the publisher says he is.
+    /// The user name that the publisher claims.
     pub user_id: Option<&'a [u8]>,
-    /// Where an answer shall go.
+    /// The address for replies.
     pub reply_to: Option<&'a [u8]>,
 }
 
 impl<'a> Properties<'a> {
-    /// The block of a message without properties.
+    /// Returns the block of a message without properties.
     #[must_use]
     pub const fn empty() -> Properties<'static> {
         Properties { raw: EMPTY }
     }
 
-    /// Checks the whole block: flags, the length of every field, the shape of the headers.
-    /// The unused flag bit 1 is tolerated.
+    /// Validates the whole block: the flags, the length of every field and the structure of the
+    /// headers. The unused flag bit 1 is ignored.
     ///
     /// # Errors
     /// Any [`PropertyError`].
@@ -136,7 +137,7 @@ impl<'a> Properties<'a> {
         Self::parse_and_scan(raw).map(|(properties, _)| properties)
     }
 
-    /// [`Properties::parse`] and [`Properties::scan`] in one pass, for the path of a publish.
+    /// Combines [`Properties::parse`] and [`Properties::scan`] in one pass, for the publish path.
     ///
     /// # Errors
     /// Any [`PropertyError`].
@@ -161,21 +162,22 @@ impl<'a> Properties<'a> {
         }
     }
 
-    /// Takes a block that passed [`Properties::parse`] before, e.g. one read back from a record.
-    /// A block that did not is read as far as it makes sense; nothing panics.
+    /// Wraps a block that has already passed [`Properties::parse`], such as one from a stored
+    /// record. An invalid block is read as far as possible and never causes a panic.
     #[must_use]
     pub const fn trusted(raw: &'a [u8]) -> Self {
         Self { raw }
     }
 
-    /// The block: flags and fields.
+    /// Returns the encoded block: flags and fields.
     #[must_use]
     pub const fn raw(&self) -> &'a [u8] {
         self.raw
     }
 
-    /// The same properties with headers that every client can read.
-    // rabbitmq: the types of headers are written anew.
+    /// Returns a copy of the block with the headers re-encoded in the canonical form, which every
+    /// client can read.
+    // rabbitmq: re-encodes the types of header values.
     #[must_use]
     pub fn spelt_commonly(self) -> Vec<u8> {
         match self.headers() {
@@ -184,7 +186,7 @@ impl<'a> Properties<'a> {
         }
     }
 
-    /// The fields that decide what happens to a published message.
+    /// Reads the properties that the broker acts on when a message is published.
     #[must_use]
     pub fn scan(&self) -> PropertyScan<'a> {
         let mut scan = PropertyScan::default();
@@ -198,25 +200,25 @@ impl<'a> Properties<'a> {
         scan
     }
 
-    /// MIME type of the body.
+    /// Returns the MIME type of the body.
     #[must_use]
     pub fn content_type(&self) -> Option<&'a [u8]> {
         self.field(Field::ContentType)
     }
 
-    /// MIME encoding of the body.
+    /// Returns the MIME encoding of the body.
     #[must_use]
     pub fn content_encoding(&self) -> Option<&'a [u8]> {
         self.field(Field::ContentEncoding)
     }
 
-    /// The entries of the headers table, without its four length octets.
+    /// Returns the encoded entries of the headers table, without its four length octets.
     #[must_use]
     pub fn headers_raw(&self) -> Option<&'a [u8]> {
         self.field(Field::Headers)
     }
 
-    /// The headers, decoded.
+    /// Decodes the headers.
     ///
     /// # Errors
     /// Never for a block that passed [`Properties::parse`].
@@ -224,55 +226,55 @@ impl<'a> Properties<'a> {
         self.headers_raw().map(Table::decode_trusted).transpose()
     }
 
-    /// One header, decoded alone: nothing is allocated for the others.
+    /// Decodes a single header, without allocating for the others.
     #[must_use]
     pub fn header(&self, key: impl AsRef<[u8]>) -> Option<Value> {
         Table::find(self.headers_raw()?, key).ok().flatten()
     }
 
-    /// Whether a headers table exists, be it empty.
+    /// Returns whether there is a headers table, even an empty one.
     #[must_use]
     pub fn has_headers(&self) -> bool {
         self.flags() & Field::Headers.flag() != 0
     }
 
-    /// 2 means persistent.
+    /// Returns the delivery mode. 2 means persistent.
     #[must_use]
     pub fn delivery_mode(&self) -> Option<u8> {
         self.field(Field::DeliveryMode)?.first().copied()
     }
 
-    /// As published.
+    /// Returns the priority as published.
     #[must_use]
     pub fn priority(&self) -> Option<u8> {
         self.field(Field::Priority)?.first().copied()
     }
 
-    /// The application's word for the request this answers.
+    /// Returns the application's id of the request that this message replies to.
     #[must_use]
     pub fn correlation_id(&self) -> Option<&'a [u8]> {
         self.field(Field::CorrelationId)
     }
 
-    /// Where an answer shall go.
+    /// Returns the address for replies.
     #[must_use]
     pub fn reply_to(&self) -> Option<&'a [u8]> {
         self.field(Field::ReplyTo)
     }
 
-    /// Milliseconds as decimal text, unchecked.
+    /// Returns the message TTL in milliseconds, as decimal text. It is not validated.
     #[must_use]
     pub fn expiration(&self) -> Option<&'a [u8]> {
         self.field(Field::Expiration)
     }
 
-    /// The application's name for the message.
+    /// Returns the application's id of the message.
     #[must_use]
     pub fn message_id(&self) -> Option<&'a [u8]> {
         self.field(Field::MessageId)
     }
 
-    /// Seconds since 1970.
+    /// Returns the timestamp in seconds since the Unix epoch.
     #[must_use]
     pub fn timestamp(&self) -> Option<u64> {
         self.field(Field::Timestamp)?
@@ -281,25 +283,25 @@ impl<'a> Properties<'a> {
             .map(u64::from_be_bytes)
     }
 
-    /// The application's kind of message.
+    /// Returns the application's message type.
     #[must_use]
     pub fn type_(&self) -> Option<&'a [u8]> {
         self.field(Field::Type)
     }
 
-    /// Who the publisher says he is.
+    /// Returns the user name that the publisher claims.
     #[must_use]
     pub fn user_id(&self) -> Option<&'a [u8]> {
         self.field(Field::UserId)
     }
 
-    /// The publishing application.
+    /// Returns the id of the publishing application.
     #[must_use]
     pub fn app_id(&self) -> Option<&'a [u8]> {
         self.field(Field::AppId)
     }
 
-    /// Deprecated by the standard, handed on all the same.
+    /// Returns the cluster id. The standard deprecates it, but it is still forwarded.
     #[must_use]
     pub fn cluster_id(&self) -> Option<&'a [u8]> {
         self.field(Field::ClusterId)
@@ -315,7 +317,7 @@ impl<'a> Properties<'a> {
         if flags & wanted.flag() == 0 {
             return None;
         }
-        // Only what stands before the wanted field has to be read past.
+        // Only the fields before the wanted one have to be skipped.
         let earlier = !(wanted.flag() | (wanted.flag() - 1));
         for field in Fields::of(flags & earlier) {
             field.read(&mut reader)?;
@@ -323,7 +325,7 @@ impl<'a> Properties<'a> {
         wanted.read(&mut reader)
     }
 
-    /// Each field that is present with its bytes as they are on the wire, length included.
+    /// Returns each field that is present with its encoded bytes, including the length prefix.
     pub(crate) fn encoded_fields(&self) -> impl Iterator<Item = (Field, &'a [u8])> {
         let mut reader = Reader::new(self.raw);
         let flags = reader.u16().unwrap_or(0);
@@ -351,7 +353,7 @@ impl<'a> PropertyScan<'a> {
     }
 }
 
-/// The fields that a flag word announces.
+/// Iterates over the fields whose bits are set in a flag word.
 #[derive(Clone, Copy, Debug)]
 struct Fields {
     flags: u16,
@@ -360,7 +362,7 @@ struct Fields {
 impl Fields {
     #[inline]
     fn of(flags: u16) -> Self {
-        // Bits 0 and 1 announce no field.
+        // Bits 0 and 1 do not correspond to a field.
         Self {
             flags: flags & !0b11,
         }

@@ -1,14 +1,13 @@
-//! Reply codes and the texts that go with them.
+//! Reply codes, with the number, name and scope of each, and the format of reply texts.
 //!
-//! Knows each code's number, name and reach. Which fault deserves which code is decided by those
-//! who know the fault.
+//! The code that detects an error chooses its reply code.
 
 use crate::strings::{SHORT_STRING_BYTES_MAX, ShortString};
 
-/// What a code ends.
+/// What a reply code closes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReplyScope {
-    /// Nothing: a code of `basic.return`, or success.
+    /// Nothing. The code is used in `basic.return` or means success.
     None,
     /// The channel.
     Channel,
@@ -27,10 +26,10 @@ macro_rules! reply_codes {
         }
 
         impl ReplyCode {
-            /// Every code, by number.
+            /// All codes, in numeric order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
-            /// The name as reply texts begin with it, e.g. `PRECONDITION_FAILED`.
+            /// Returns the name that reply texts start with, such as `PRECONDITION_FAILED`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -38,7 +37,7 @@ macro_rules! reply_codes {
                 }
             }
 
-            /// What this code ends.
+            /// Returns what this code closes.
             #[must_use]
             pub const fn scope(self) -> ReplyScope {
                 match self {
@@ -46,7 +45,7 @@ macro_rules! reply_codes {
                 }
             }
 
-            /// The code with this number.
+            /// Returns the code with this number, if there is one.
             #[must_use]
             pub const fn from_number(number: u16) -> Option<Self> {
                 match number {
@@ -59,59 +58,59 @@ macro_rules! reply_codes {
 }
 
 reply_codes! {
-    /// An orderly end.
+    /// A normal close.
     ReplySuccess = 200, "REPLY_SUCCESS", None;
-    /// The content is larger than the receiver takes at the moment.
+    /// The content is larger than the receiver can accept at present.
     ContentTooLarge = 311, "CONTENT_TOO_LARGE", Channel;
     /// `basic.return`: no queue matched.
     NoRoute = 312, "NO_ROUTE", None;
-    /// No consumer for an immediate message; not produced by RabbitMQ.
+    /// An immediate message found no consumer. RabbitMQ never sends this code.
     NoConsumers = 313, "NO_CONSUMERS", Channel;
-    /// An operator ended the connection.
+    /// An operator closed the connection.
     ConnectionForced = 320, "CONNECTION_FORCED", Connection;
-    /// Unknown path.
+    /// The path is unknown.
     InvalidPath = 402, "INVALID_PATH", Connection;
-    /// The user may not.
+    /// The user lacks permission.
     AccessRefused = 403, "ACCESS_REFUSED", Channel;
-    /// No such thing.
+    /// The requested object does not exist.
     NotFound = 404, "NOT_FOUND", Channel;
-    /// Somebody else has it to himself.
+    /// Another client has exclusive use of the resource.
     ResourceLocked = 405, "RESOURCE_LOCKED", Channel;
-    /// The request contradicts the state of things.
+    /// The request conflicts with the current state.
     PreconditionFailed = 406, "PRECONDITION_FAILED", Channel;
-    /// Malformed frame or method.
+    /// A frame or method is malformed.
     FrameError = 501, "FRAME_ERROR", Connection;
-    /// Illegal values.
+    /// A field has an illegal value.
     SyntaxError = 502, "SYNTAX_ERROR", Connection;
-    /// A method that may not be sent.
+    /// The method must not be sent.
     CommandInvalid = 503, "COMMAND_INVALID", Connection;
-    /// The channel is not in the state for it.
+    /// The channel is in the wrong state for the method.
     ChannelError = 504, "CHANNEL_ERROR", Connection;
-    /// A frame that may not come at this place.
+    /// A frame arrived out of sequence.
     UnexpectedFrame = 505, "UNEXPECTED_FRAME", Connection;
-    /// A resource is short.
+    /// The server lacks a resource.
     ResourceError = 506, "RESOURCE_ERROR", Connection;
-    /// Forbidden by policy of the server.
+    /// The server's policy forbids the request.
     NotAllowed = 530, "NOT_ALLOWED", Connection;
-    /// Not offered.
+    /// The server does not implement the feature.
     NotImplemented = 540, "NOT_IMPLEMENTED", Connection;
-    /// The server is broken, or says so.
+    /// The server reports an internal error.
     InternalError = 541, "INTERNAL_ERROR", Connection;
 }
 
 impl ReplyCode {
-    /// The number on the wire.
+    /// Returns the number that is sent on the wire.
     #[must_use]
     pub const fn number(self) -> u16 {
         self as u16
     }
 }
 
-/// What stands at the end of a text that had to be cut.
+/// The suffix of a truncated text.
 const ELLIPSIS: &str = "...";
 
-/// `NAME - explanation`, or the bare name where there is nothing to explain. A text longer than
-/// 255 bytes is cut at a character's boundary and ends in `...`.
+/// Formats `NAME - explanation`, or only the name if the explanation is empty. A text longer than
+/// 255 bytes is truncated at a character boundary and ends in `...`.
 // rabbitmq: reply_text of a close
 #[must_use]
 pub fn reply_text(code: ReplyCode, explanation: &str) -> ShortString {

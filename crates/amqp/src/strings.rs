@@ -1,8 +1,8 @@
-//! Owned strings of the wire: short (at most 255 bytes) and long ones.
+//! Owned AMQP strings: [`ShortString`] (at most 255 bytes) and [`ByteString`] (any length).
 //!
-//! Neither has to be UTF-8: the protocol says octets, and clients take it at its word. Serde
-//! writes text where the bytes are text and a list of numbers where they are not, so a round
-//! trip through JSON gives the same bytes.
+//! Neither has to be UTF-8: the protocol defines them as octets, and clients do send binary data.
+//! They serialize as text if they are valid UTF-8 and as a list of numbers otherwise, so a round
+//! trip through JSON preserves the bytes.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -13,26 +13,26 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The most bytes a short string can hold: its length is one octet.
 pub const SHORT_STRING_BYTES_MAX: usize = 255;
 
-/// How many bytes a list may reserve before its elements are seen.
+/// The most bytes to preallocate from the size hint of a serialized list.
 const RESERVED_BYTES_MAX: usize = 4096;
 
-/// A short string was asked for from more than [`SHORT_STRING_BYTES_MAX`] bytes.
+/// The input for a short string is longer than [`SHORT_STRING_BYTES_MAX`] bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{bytes} bytes exceed the 255-byte limit of a short string")]
 pub struct ShortStringTooLong {
-    /// The length that was asked for.
+    /// The length of the input.
     pub bytes: usize,
 }
 
-/// At most 255 bytes, e.g. a key of a table.
+/// A string of at most 255 bytes, such as a table key.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShortString(Box<[u8]>);
 
 impl ShortString {
-    /// Checks the length.
+    /// Creates a short string after checking the length.
     ///
     /// # Errors
-    /// More than [`SHORT_STRING_BYTES_MAX`] bytes.
+    /// The input is longer than [`SHORT_STRING_BYTES_MAX`] bytes.
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, ShortStringTooLong> {
         let bytes = bytes.as_ref();
         if bytes.len() > SHORT_STRING_BYTES_MAX {
@@ -41,50 +41,50 @@ impl ShortString {
         Ok(Self(bytes.into()))
     }
 
-    /// The bytes of a string that came with its one-octet length.
+    /// Wraps bytes that were read with a one-octet length prefix and therefore fit.
     pub(crate) fn from_wire(bytes: &[u8]) -> Self {
         debug_assert!(bytes.len() <= SHORT_STRING_BYTES_MAX);
         Self(bytes.into())
     }
 
-    /// The bytes.
+    /// Returns the bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The text, if the bytes are UTF-8.
+    /// Returns the text if the bytes are UTF-8.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()
     }
 }
 
-/// Any number of bytes that may or may not be text.
+/// A string of any length that need not be UTF-8.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteString(Box<[u8]>);
 
 impl ByteString {
-    /// Takes the bytes as they are.
+    /// Wraps the bytes without validation.
     pub fn new(bytes: impl Into<Box<[u8]>>) -> Self {
         Self(bytes.into())
     }
 
-    /// The bytes.
+    /// Returns the bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The text, if the bytes are UTF-8.
+    /// Returns the text if the bytes are UTF-8.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()
     }
 }
 
-/// Cuts to 255 bytes at a character's boundary. Use [`ShortString::new`] where a longer text is
-/// somebody's mistake.
+/// Truncates to 255 bytes at a character boundary. Use [`ShortString::new`] where a longer text is
+/// an error.
 impl From<&str> for ShortString {
     fn from(text: &str) -> Self {
         let end = text.floor_char_boundary(SHORT_STRING_BYTES_MAX);
@@ -92,7 +92,7 @@ impl From<&str> for ShortString {
     }
 }
 
-/// Cuts as `From<&str>` does.
+/// Truncates like `From<&str>`.
 impl From<String> for ShortString {
     fn from(text: String) -> Self {
         Self::from(text.as_str())
@@ -137,7 +137,7 @@ macro_rules! bytes_like {
             }
         }
 
-        /// Text in quotation marks, with octets that are not text escaped.
+        /// Prints the string in quotes and escapes bytes that are not printable ASCII.
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "\"{}\"", self.0.escape_ascii())
@@ -184,7 +184,7 @@ bytes_like!(ByteString, "bytes, as text or numbers", |bytes| Ok(
     ByteString::new(bytes)
 ));
 
-/// Reads text or a list of numbers into bytes.
+/// A serde visitor that reads bytes from text or from a list of numbers.
 struct Octets(&'static str);
 
 impl<'de> Visitor<'de> for Octets {

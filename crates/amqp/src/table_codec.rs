@@ -1,51 +1,52 @@
-//! Field tables as bytes.
+//! The wire encoding of field tables.
 //!
-//! The letters are RabbitMQ's, which differ from the text of the standard: `s` is a signed 16-bit
-//! number, there is no short string, and `L` is read as a signed number. Nothing is reserved on
-//! the word of a length: every announced length must be backed by bytes, so what a decoded table
-//! occupies is bounded by a small multiple of the bytes it came in.
+//! The type letters are RabbitMQ's, which differ from the standard: `s` is a signed 16-bit integer,
+//! there is no short string type, and `L` is read as a signed integer.
+//!
+//! The decoder never allocates on the basis of a length field alone: the bytes must be present. The
+//! memory of a decoded table is therefore bounded by a small multiple of its encoded size.
 
 use crate::strings::{ByteString, ShortString};
 use crate::value::{Table, Value};
 use crate::wire::{Reader, put_length_prefixed, put_long_string, put_short_string};
 
-/// How deep tables and arrays may be nested, the outermost table being level 1.
+/// The nesting limit for tables and arrays. The outermost table is level 1.
 ///
 /// The broker applies the same limit to values in JSON and YAML. Parsers of those formats stop at
-/// 128 levels, which leaves room for the document around a value.
+/// 128 levels, which leaves enough levels for the document around a value.
 pub const TABLE_DEPTH_MAX: usize = 100;
 
-/// How deep the headers of a message that was already accepted are read.
+/// The nesting limit for reading the headers of a message that was already accepted.
 ///
 /// They can exceed [`TABLE_DEPTH_MAX`]: the firehose wraps headers in two more tables, and stored
 /// messages may come from release 0.1.0, whose HTTP API accepted 125 levels.
 const TRUSTED_DEPTH_MAX: usize = 128;
 
-/// Why bytes are not a table.
+/// Why bytes are not a valid table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
-    /// A length or a fixed-size value reaches beyond the bytes that are there.
+    /// A length-prefixed or fixed-size value extends past the end of the input.
     #[error("the table is truncated")]
     Truncated,
-    /// Nested deeper than [`TABLE_DEPTH_MAX`].
+    /// The table is nested deeper than [`TABLE_DEPTH_MAX`].
     #[error("the table is nested deeper than the limit of {TABLE_DEPTH_MAX} levels")]
     TooDeep,
-    /// A value's type octet that nobody has defined.
+    /// A value has an undefined type octet.
     #[error("unknown value type {type_octet}")]
     UnknownType {
-        /// The octet.
+        /// The type octet.
         type_octet: u8,
     },
 }
 
-/// How the values of a table are written.
+/// Whether a table's values are encoded in the form that every client can read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Spelling {
-    /// As every client reads them.
+    /// Every client can read all values. Encoding a [`Table`] always produces this form.
     #[default]
     Common,
-    /// With something that only some clients know: `L` for a 64-bit number, as Python's write it, or a
-    /// truth above 1. What a decoded table is encoded to is common.
+    /// A value has a form that only some clients can read: `L` for a 64-bit integer, as Python
+    /// clients write it, or a boolean greater than 1.
     Rare,
 }
 
@@ -63,8 +64,8 @@ impl Table {
         decode_table(block, TRUSTED_DEPTH_MAX)
     }
 
-    /// Decodes a table that begins with its four length octets; also answers how many bytes it
-    /// took. What follows the table is not looked at.
+    /// Decodes a table that starts with its four length octets, and returns it with the number of
+    /// bytes consumed. Bytes after the table are ignored.
     ///
     /// # Errors
     /// Any [`TableError`].
@@ -74,7 +75,8 @@ impl Table {
         Ok((Self::decode(block)?, block.len().saturating_add(4)))
     }
 
-    /// Checks what [`Table::decode`] would check, without allocating. Answers how its values are written.
+    /// Validates a table like [`Table::decode`], but without allocating. Returns whether its
+    /// encoding is canonical.
     ///
     /// # Errors
     /// Any [`TableError`].
@@ -82,7 +84,8 @@ impl Table {
         skip_table(block, TABLE_DEPTH_MAX)
     }
 
-    /// Octets that the entries with such keys take, of a table that was checked.
+    /// Returns the encoded size in bytes of the entries whose keys satisfy `wanted`. The table must
+    /// have been validated.
     #[must_use]
     pub fn octets_of(block: &[u8], wanted: impl Fn(&[u8]) -> bool) -> usize {
         let mut reader = Reader::new(block);
@@ -102,11 +105,11 @@ impl Table {
         octets
     }
 
-    /// Decodes the value of the first entry with this key and skips all others, of a table that
-    /// was checked.
+    /// Decodes the value of the first entry with this key, skipping all other entries. The table
+    /// must have been validated.
     ///
     /// # Errors
-    /// Any [`TableError`] met before or in that entry.
+    /// Any [`TableError`] in that entry or an earlier one.
     pub fn find(block: &[u8], key: impl AsRef<[u8]>) -> Result<Option<Value>, TableError> {
         let key = key.as_ref();
         let mut reader = Reader::new(block);
@@ -120,7 +123,7 @@ impl Table {
         Ok(None)
     }
 
-    /// Appends the entries without a length.
+    /// Appends the entries without a length prefix.
     pub fn encode(&self, out: &mut Vec<u8>) {
         for (key, value) in self {
             put_short_string(out, key.as_bytes());

@@ -1,17 +1,18 @@
-//! Field values and field tables: what clients write into arguments and headers.
+//! Field values and field tables, which hold arguments and message headers.
 //!
-//! A table keeps the order, the types and the duplicate keys it came with, because a message's
-//! headers are handed on. Knows nothing of what any key means. How values look as bytes is
-//! `table_codec`'s knowledge, and how tables are stored is `table_serde`'s.
+//! A [`Table`] preserves the order, the types and the duplicate keys that it arrived with, because
+//! message headers are forwarded to consumers. `table_codec` has the wire encoding, and
+//! `table_serde` has the stored form.
 
 use serde::{Deserialize, Serialize};
 
 use crate::strings::{ByteString, ShortString};
 
-/// One value of a table or an array. The letters are those of the wire.
+/// A value in a table or an array. Each variant is documented with its type letter on the wire.
 ///
-/// Equality is that of the wire: floats are compared bit by bit, so the type is `Eq`.
-/// There is no unsigned 64-bit variant: RabbitMQ reads `L` as a signed number and says `l`.
+/// Values are equal if their encodings are. Floats are compared bit by bit, so the type is `Eq`.
+/// There is no unsigned 64-bit variant: RabbitMQ reads `L` as a signed integer and writes it as
+/// `l`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Value {
     /// `t`
@@ -28,7 +29,7 @@ pub enum Value {
     I32(i32),
     /// `i`
     U32(u32),
-    /// `l`, and what is read from `L`
+    /// `l`. Values of type `L` are also decoded to this variant.
     I64(i64),
     /// `f`
     F32(#[serde(with = "float_text::single")] f32),
@@ -38,10 +39,10 @@ pub enum Value {
     Decimal {
         /// Digits after the decimal point.
         scale: u8,
-        /// The digits.
+        /// The unscaled value.
         value: u32,
     },
-    /// `T`: seconds since 1970
+    /// `T`: seconds since the Unix epoch
     Timestamp(u64),
     /// `S`
     LongString(ByteString),
@@ -56,7 +57,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// The number, if this is an integer of any width.
+    /// Returns the number if this is an integer of any width.
     #[must_use]
     pub fn as_i64(&self) -> Option<i64> {
         match *self {
@@ -71,7 +72,7 @@ impl Value {
         }
     }
 
-    /// The text of a long string that is UTF-8.
+    /// Returns the text if this is a long string of valid UTF-8.
     #[must_use]
     pub fn as_str(&self) -> Option<&str> {
         match self {
@@ -80,7 +81,7 @@ impl Value {
         }
     }
 
-    /// The bytes of a long string or a byte array.
+    /// Returns the bytes if this is a long string or a byte array.
     #[must_use]
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
@@ -89,7 +90,7 @@ impl Value {
         }
     }
 
-    /// The truth value.
+    /// Returns the value if this is a boolean.
     #[must_use]
     pub fn as_bool(&self) -> Option<bool> {
         match *self {
@@ -98,7 +99,7 @@ impl Value {
         }
     }
 
-    /// The nested table.
+    /// Returns the nested table if this is a table.
     #[must_use]
     pub fn as_table(&self) -> Option<&Table> {
         match self {
@@ -107,7 +108,7 @@ impl Value {
         }
     }
 
-    /// The elements of an array.
+    /// Returns the elements if this is an array.
     #[must_use]
     pub fn as_array(&self) -> Option<&[Value]> {
         match self {
@@ -116,7 +117,7 @@ impl Value {
         }
     }
 
-    /// The number of levels of tables and arrays; 0 for any other value.
+    /// Returns the number of levels of tables and arrays, or 0 for a scalar.
     fn depth(&self) -> usize {
         match self {
             Self::Array(elements) => 1 + elements.iter().map(Self::depth).max().unwrap_or(0),
@@ -125,7 +126,7 @@ impl Value {
         }
     }
 
-    /// RabbitMQ's word for the type, as its error texts say it.
+    /// Returns the name of the type as it appears in RabbitMQ's error texts.
     #[must_use]
     pub fn type_name(&self) -> &'static str {
         match self {
@@ -195,21 +196,21 @@ value_from! {
     Table => Table,
 }
 
-/// Keys and values in the order they came, duplicates included.
+/// A field table: keys and values in their original order, including duplicate keys.
 ///
-/// Searching is linear: tables of the protocol are a handful of entries, and their size is
-/// bounded by the frame they arrive in.
+/// Lookups are linear. Tables usually have few entries, and their size is bounded by the frame that
+/// they arrive in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table(Vec<(ShortString, Value)>);
 
 impl Table {
-    /// An empty table.
+    /// Creates an empty table.
     #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// The value of the first entry with this key.
+    /// Returns the value of the first entry with this key.
     #[must_use]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&Value> {
         let key = key.as_ref();
@@ -219,14 +220,14 @@ impl Table {
             .map(|(_, value)| value)
     }
 
-    /// Whether an entry with this key exists.
+    /// Returns whether an entry with this key exists.
     #[must_use]
     pub fn contains_key(&self, key: impl AsRef<[u8]>) -> bool {
         self.get(key).is_some()
     }
 
-    /// Replaces the value of the first entry with this key and answers the old one, or appends
-    /// an entry.
+    /// Replaces the value of the first entry with this key and returns the old value. Appends an
+    /// entry if the key is new.
     pub fn insert(
         &mut self,
         key: impl Into<ShortString>,
@@ -247,7 +248,7 @@ impl Table {
         self.0.push((key.into(), value.into()));
     }
 
-    /// Removes every entry with this key; answers the first one's value.
+    /// Removes every entry with this key and returns the value of the first.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) -> Option<Value> {
         let key = key.as_ref();
         let at = self.0.iter().position(|(name, _)| name.as_bytes() == key)?;
@@ -263,24 +264,24 @@ impl Table {
         self.0.dedup_by(|(later, _), (earlier, _)| later == earlier);
     }
 
-    /// The entries in order.
+    /// Iterates over the entries in order.
     pub fn iter(&self) -> std::slice::Iter<'_, (ShortString, Value)> {
         self.0.iter()
     }
 
-    /// The number of entries, duplicates included.
+    /// Returns the number of entries, including duplicates.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the table has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The number of levels of tables and arrays, this table included.
+    /// Returns the number of levels of tables and arrays, including this table.
     #[must_use]
     pub fn depth(&self) -> usize {
         let below = self.0.iter().map(|(_, value)| value.depth());
@@ -288,7 +289,7 @@ impl Table {
     }
 }
 
-/// Entries in the order given; duplicate keys are kept.
+/// Keeps the order of the entries and any duplicate keys.
 impl<K: Into<ShortString>, V: Into<Value>> FromIterator<(K, V)> for Table {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         Self(
@@ -348,7 +349,8 @@ pub(crate) mod entries {
     }
 }
 
-/// Floats as text: JSON has no NaN and no infinity, and its readers may round the last bit.
+/// Serializes floats as text, because JSON has no NaN or infinity and its parsers may round the
+/// last bit.
 mod float_text {
     macro_rules! float_text {
         ($name:ident, $float:ty, $bits:ty) => {
@@ -360,7 +362,7 @@ mod float_text {
                     serializer: S,
                 ) -> Result<S::Ok, S::Error> {
                     if number.is_finite() {
-                        // The shortest text that reads back as the same bits.
+                        // This is the shortest text that parses back to the same bits.
                         return serializer.collect_str(number);
                     }
                     serializer.collect_str(&format_args!("{:#x}", number.to_bits()))

@@ -1,10 +1,9 @@
-//! Reading and appending the protocol's elementary data: integers in network order, short and
-//! long strings.
+//! Reads and writes the protocol's primitive types: big-endian integers, short strings and long
+//! strings.
 //!
-//! Knows nothing of what the bytes mean. Every read is bounded by the bytes that are there; a
-//! failed read answers `None` and leaves the naming of the fault to the caller.
+//! Every read is bounds-checked. A failed read returns `None`, and the caller chooses the error.
 
-/// A cursor over bytes that are already there.
+/// A cursor over a byte slice.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -16,7 +15,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// What has not been read yet.
+    /// Returns the unread bytes.
     #[inline]
     pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
@@ -63,14 +62,14 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// One length octet and as many bytes.
+    /// Reads a one-octet length and that many bytes.
     #[inline]
     pub(crate) fn short_string(&mut self) -> Option<&'a [u8]> {
         let len = self.u8()?;
         self.take(usize::from(len))
     }
 
-    /// Four length octets and as many bytes. Tables and arrays are framed alike.
+    /// Reads a four-octet length and that many bytes. Tables and arrays have the same framing.
     #[inline]
     pub(crate) fn long_string(&mut self) -> Option<&'a [u8]> {
         let len = self.u32()?;
@@ -78,8 +77,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a short string. Bytes beyond 255 cannot be said on the wire and are left out; the
-/// types that callers hold ([`crate::ShortString`], names checked on the way in) are shorter.
+/// Appends a short string, truncated to the 255 bytes that its length octet can express. Callers
+/// pass values that already fit: a [`crate::ShortString`] or a name that was validated on input.
 #[inline]
 pub(crate) fn put_short_string(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
@@ -87,7 +86,7 @@ pub(crate) fn put_short_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes.get(..usize::from(len)).unwrap_or(bytes));
 }
 
-/// Appends a long string. Bytes beyond 4 GiB − 1 are left out.
+/// Appends a long string, truncated to `u32::MAX` bytes.
 #[inline]
 pub(crate) fn put_long_string(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
@@ -96,7 +95,7 @@ pub(crate) fn put_long_string(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes.get(..kept).unwrap_or(bytes));
 }
 
-/// Appends what `write` appends, preceded by its length in four octets.
+/// Appends the output of `write`, preceded by its length in four octets.
 pub(crate) fn put_length_prefixed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
     out.extend_from_slice(&[0; 4]);

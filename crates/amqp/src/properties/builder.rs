@@ -1,7 +1,6 @@
-//! Making a property block: from nothing, or from an old block with some fields changed.
+//! Builds a property block, from scratch or by changing fields of an existing block.
 //!
-//! Untouched fields are copied as the bytes they were, the headers included. Knows nothing of
-//! why a broker changes a field.
+//! Unchanged fields, including the headers, are copied byte for byte.
 
 use std::borrow::Cow;
 
@@ -11,16 +10,16 @@ use crate::table_codec::TableError;
 use crate::value::{Table, Value};
 use crate::wire::{Reader, put_short_string};
 
-/// A property block in the making.
+/// Builds a property block.
 ///
-/// Fields given as text or bytes are short strings: at most 255 bytes are kept.
+/// Fields given as text or bytes are short strings and are truncated to 255 bytes.
 #[derive(Clone, Debug, Default)]
 pub struct PropertiesBuilder<'a> {
-    /// Each field as it will be on the wire, in the order of [`Field::ALL`].
+    /// The encoded form of each field, in the order of [`Field::ALL`].
     fields: [Option<Cow<'a, [u8]>>; Field::ALL.len()],
 }
 
-/// Starts from every field of an old block.
+/// Creates a builder with all fields of an existing block.
 impl<'a> From<Properties<'a>> for PropertiesBuilder<'a> {
     fn from(properties: Properties<'a>) -> Self {
         let mut builder = Self::default();
@@ -32,7 +31,7 @@ impl<'a> From<Properties<'a>> for PropertiesBuilder<'a> {
 }
 
 impl<'a> PropertiesBuilder<'a> {
-    /// Starts without any field.
+    /// Creates a builder with no fields.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -59,10 +58,12 @@ impl<'a> PropertiesBuilder<'a> {
         self
     }
 
-    /// Sets one header, replacing the first of that name; the others keep their place.
+    /// Sets one header, replacing the first entry with that key. The other entries keep their
+    /// order.
     ///
     /// # Errors
-    /// The headers at hand are not a table; never for a block that passed [`Properties::parse`].
+    /// The existing headers are not a valid table. This never happens for a block that passed
+    /// [`Properties::parse`].
     pub fn header(
         self,
         key: impl Into<ShortString>,
@@ -71,11 +72,13 @@ impl<'a> PropertiesBuilder<'a> {
         self.edit_headers(|headers| drop(headers.insert(key, value)))
     }
 
-    /// Lets `edit` change the headers, which are empty where there are none. The table exists
-    /// afterwards, be it empty; [`PropertiesBuilder::without_headers`] takes it away.
+    /// Calls `edit` with the headers, or with an empty table if there are none. Afterwards the
+    /// block has a headers table, even if it is empty. [`PropertiesBuilder::without_headers`]
+    /// removes it.
     ///
     /// # Errors
-    /// The headers at hand are not a table; never for a block that passed [`Properties::parse`].
+    /// The existing headers are not a valid table. This never happens for a block that passed
+    /// [`Properties::parse`].
     pub fn edit_headers(self, edit: impl FnOnce(&mut Table)) -> Result<Self, TableError> {
         let mut headers = match self.fields.get(Field::Headers as usize) {
             Some(Some(bytes)) => {
@@ -100,13 +103,13 @@ impl<'a> PropertiesBuilder<'a> {
         self.fixed(Field::Priority, &[priority])
     }
 
-    /// Sets the application's word for the request this answers.
+    /// Sets the application's id of the request that this message replies to.
     #[must_use]
     pub fn correlation_id(self, text: impl AsRef<[u8]>) -> Self {
         self.short(Field::CorrelationId, text.as_ref())
     }
 
-    /// Sets where an answer shall go.
+    /// Sets the address for replies.
     #[must_use]
     pub fn reply_to(self, text: impl AsRef<[u8]>) -> Self {
         self.short(Field::ReplyTo, text.as_ref())
@@ -118,31 +121,31 @@ impl<'a> PropertiesBuilder<'a> {
         self.short(Field::Expiration, text.as_ref())
     }
 
-    /// Sets the application's name for the message.
+    /// Sets the application's id of the message.
     #[must_use]
     pub fn message_id(self, text: impl AsRef<[u8]>) -> Self {
         self.short(Field::MessageId, text.as_ref())
     }
 
-    /// Sets the time of the message, in seconds since 1970.
+    /// Sets the timestamp, in seconds since the Unix epoch.
     #[must_use]
     pub fn timestamp(self, seconds: u64) -> Self {
         self.fixed(Field::Timestamp, &seconds.to_be_bytes())
     }
 
-    /// Sets the application's kind of message.
+    /// Sets the application's message type.
     #[must_use]
     pub fn type_(self, text: impl AsRef<[u8]>) -> Self {
         self.short(Field::Type, text.as_ref())
     }
 
-    /// Sets who the publisher says he is.
+    /// Sets the user name that the publisher claims.
     #[must_use]
     pub fn user_id(self, text: impl AsRef<[u8]>) -> Self {
         self.short(Field::UserId, text.as_ref())
     }
 
-    /// Sets the publishing application.
+    /// Sets the id of the publishing application.
     #[must_use]
     pub fn app_id(self, text: impl AsRef<[u8]>) -> Self {
         self.short(Field::AppId, text.as_ref())
@@ -154,21 +157,21 @@ impl<'a> PropertiesBuilder<'a> {
         self.short(Field::ClusterId, text.as_ref())
     }
 
-    /// Takes the expiration away.
+    /// Removes the expiration.
     #[must_use]
     pub fn without_expiration(mut self) -> Self {
         self.set(Field::Expiration, None);
         self
     }
 
-    /// Takes the headers table away.
+    /// Removes the headers table.
     #[must_use]
     pub fn without_headers(mut self) -> Self {
         self.set(Field::Headers, None);
         self
     }
 
-    /// Appends the block: flags and fields.
+    /// Appends the encoded block: flags and fields.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let present = || {
             Field::ALL
@@ -183,7 +186,7 @@ impl<'a> PropertiesBuilder<'a> {
         }
     }
 
-    /// The block: flags and fields.
+    /// Returns the encoded block: flags and fields.
     #[must_use]
     pub fn build(&self) -> Vec<u8> {
         let fields_bytes: usize = self.fields.iter().flatten().map(|bytes| bytes.len()).sum();
