@@ -1,9 +1,10 @@
-//! Puts a publish together from its method, content header and body frames.
+//! Assembles a published message from its method, content header and body frames.
 //!
-//! Two ways. [`whole_content`] finds a message that lies whole in the read buffer and answers
-//! slices of it: nothing is copied. [`Assembly`] is the state of one channel whose message comes
-//! in several frames or reads; it owns what came so far. What a header announces is never
-//! believed before the bytes are there. Knows frames, not channels or queues.
+//! There are two paths. [`parse_complete_content`] is the fast one: it finds a message that is
+//! entirely in the read buffer and returns slices of it, without copying. [`Assembly`] is the state
+//! of a channel whose message arrives in several body frames or several reads, and it owns the
+//! parts received so far. Neither path allocates for the size that a header declares before the
+//! bytes have arrived.
 
 use amqp::{
     BASIC_CLASS_ID, BasicPublish, ContentHeader, FrameDecoder, FrameKind, Properties, Spelling,
@@ -12,9 +13,13 @@ use amqp::{
 use crate::options::MESSAGE_SIZE_CEILING;
 use crate::protocol_error::ProtocolFault;
 
-/// Looks for header and body of a message right at the beginning of `bytes`; also answers what is behind them. `None` when
-/// they are not both there in one piece, or anything is wrong with them or must be changed: the frame by frame way then
-/// finds the same and deals with it. Properties that were found so before are `known`, and need no second look.
+/// Parses a content header and its body at the start of `bytes`, and returns them with the
+/// remaining bytes.
+///
+/// Returns `None` if they are incomplete, the body has several frames, anything is invalid, or the
+/// headers need re-encoding. The caller then handles the same frames one by one with an
+/// [`Assembly`]. `known` is a property block that was validated earlier: an identical block is not
+/// validated again.
 #[inline(always)]
 pub(crate) fn whole_content<'a>(
     decoder: &FrameDecoder,
@@ -38,18 +43,18 @@ pub(crate) fn whole_content<'a>(
     (body.len() as u64 == body_size).then_some((amqp::Content { properties, body }, behind))
 }
 
-/// Size of the body and properties, of a header that can be taken as it is.
+/// Returns the body size and properties of a valid header that needs no re-encoding.
 #[inline(always)]
 fn plain_header(payload: &[u8]) -> Option<(u64, Properties<'_>)> {
     let header = read_header(payload).ok()?;
     (header.scan.spelling != Spelling::Rare).then_some((header.body_size, header.properties))
 }
 
-/// Reads a content header and checks what a publish needs of it.
+/// Decodes a content header and checks that it is valid for a publish.
 #[inline(always)]
 fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolFault> {
     let header = ContentHeader::decode(payload).map_err(ProtocolFault::of_header)?;
-    // rabbitmq: the weight is looked at first.
+    // rabbitmq: checks the weight first.
     if header.weight != 0 {
         return Err(ProtocolFault::HeaderExpected);
     }
@@ -67,7 +72,7 @@ fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolFault> {
     Ok(header)
 }
 
-/// A basic.publish whose content is under way.
+/// The arguments of a `basic.publish` whose content has not fully arrived.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PublishCall {
     pub(crate) exchange: Box<str>,
@@ -77,7 +82,7 @@ pub(crate) struct PublishCall {
 }
 
 impl PublishCall {
-    /// `exchange` is the call's, as text.
+    /// `exchange` is `call.exchange`, validated as UTF-8.
     pub(crate) fn new(exchange: &str, call: &BasicPublish<&[u8]>) -> Self {
         Self {
             exchange: exchange.into(),
@@ -88,43 +93,43 @@ impl PublishCall {
     }
 }
 
-/// A publish that came in pieces and is complete.
+/// A published message that was copied together from several frames.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Content {
     pub(crate) call: PublishCall,
-    /// Raw property block.
+    /// The encoded property block.
     pub(crate) properties: Vec<u8>,
     pub(crate) body: Vec<u8>,
-    /// Size of the body on the wire. Larger than `body` when the body was over the limit and
-    /// has been dropped as it came.
+    /// The size of the body on the wire. It exceeds the length of `body` if the message is over the
+    /// size limit, because such a body is discarded as it arrives.
     pub(crate) body_size: u64,
 }
 
-/// A channel's unfinished publish.
+/// The state of a channel's incomplete publish.
 #[derive(Debug)]
 pub(crate) enum Assembly {
-    /// The method came; its header is due.
+    /// The method has arrived, and the content header is expected next.
     AwaitHeader(PublishCall),
-    /// The header came; body bytes are due.
+    /// The header has arrived, and body frames are expected next.
     AwaitBody {
-        /// What is there so far.
+        /// The parts received so far.
         content: Content,
-        /// Bytes still due.
+        /// The number of body bytes still expected.
         remaining: u64,
     },
 }
 
-/// What a frame made of an assembly.
+/// The result of adding a frame to an [`Assembly`].
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// More frames are due.
+    /// More frames are expected.
     More(Assembly),
-    /// The message is whole.
+    /// The message is complete.
     Complete(Content),
 }
 
 impl Assembly {
-    /// The fault of a frame that does not belong here, for instance a method.
+    /// Returns the error for a frame, such as a method, that arrives instead of the expected one.
     pub(crate) fn out_of_turn(&self) -> ProtocolFault {
         match self {
             Self::AwaitHeader(_) => ProtocolFault::HeaderExpected,
@@ -132,10 +137,11 @@ impl Assembly {
         }
     }
 
-    /// Takes a content header frame.
+    /// Adds a content header frame.
     ///
     /// # Errors
-    /// It is not due, of another class, malformed, or announces more than the protocol's ceiling.
+    /// The header is unexpected, of another class or malformed, or it declares a body larger than
+    /// [`MESSAGE_SIZE_CEILING`].
     pub(crate) fn header(self, payload: &[u8]) -> Result<Step, ProtocolFault> {
         let Self::AwaitHeader(call) = self else {
             return Err(ProtocolFault::BodyExpected);
@@ -156,10 +162,11 @@ impl Assembly {
         })
     }
 
-    /// Takes a body frame. A body announced above `size_max` is counted and dropped.
+    /// Adds a body frame. If the declared body size exceeds `size_max`, the bytes are counted and
+    /// discarded.
     ///
     /// # Errors
-    /// It is not due, or longer than announced.
+    /// The frame is unexpected, or the body is longer than declared.
     pub(crate) fn body(self, payload: &[u8], size_max: u64) -> Result<Step, ProtocolFault> {
         let Self::AwaitBody {
             mut content,

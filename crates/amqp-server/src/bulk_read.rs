@@ -1,42 +1,53 @@
-//! A torrent: a client that does nothing but publish, very fast, and runs far ahead of its confirms. It is read in
-//! portions of a part of its window, so that it never has to stop and hundreds of messages share a read, a sync and the
-//! wake-ups of three threads.
+//! Bulk reads: reads very fast publishers in large batches instead of as their bytes arrive.
 //!
-//! Whoever stops in the middle of a portion is kept waiting for nothing, which is allowed to happen seldom. Knows
-//! counts and times; must not know frames or sockets.
+//! This applies to a client that only publishes, does so in small writes, and runs far ahead of its
+//! confirms. Its *window* is the highest number of unconfirmed publishes seen so far. A *read
+//! batch* is a fraction of the window, so the client never has to stop and wait, while hundreds of
+//! messages share one read, one sync and the wake-ups of three threads.
+//!
+//! [`BulkReader`] only decides, from counts and times, whether a connection is in *bulk mode* and
+//! how large a batch is. `connection` applies the result as the socket's low-water mark. A client
+//! enters bulk mode when it sends a batch within [`BATCH_TIME_MAX`].
+//!
+//! If a client stops in the middle of a batch, its last publishes are delayed by up to
+//! [`BATCH_TIMEOUT`] for no gain. To keep that rare, bulk mode ends after a few wasted waits, and a
+//! client that leaves it often is kept out of it for a while.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Unconfirmed publishes that a client must have been seen to bear.
+/// The smallest window, in unconfirmed publishes, that qualifies for bulk mode.
 const WINDOW_MIN: u64 = 512;
-/// One portion gathers while another is stored, and the client has room to spare.
+/// The size of a batch as a percentage of the window. One batch can accumulate while another is
+/// being stored, and the window is still not exhausted.
 const PORTION_PERCENT: u64 = 40;
 const PORTION_PUBLISHES_MAX: u64 = 512;
-/// Less than one read takes.
+/// The size limit of a batch. It is below the limit of one read.
 const PORTION_BYTES_MAX: usize = 96 << 10;
-/// Who needs longer for a portion does not become a torrent.
+/// Clients that take longer than this to fill a batch are read normally.
 const PORTION_TIME_MAX: Duration = Duration::from_millis(5);
-/// After so long, what there is of a portion is read: the sender's system may be waiting for that.
+/// After this time an incomplete batch is read anyway, because the sender's TCP stack may be
+/// waiting for a read.
 pub(crate) const PORTION_WAIT: Duration = Duration::from_millis(2);
-/// Less than this part of a portion was not worth the wait.
+/// A read of less than a batch divided by this was not worth waiting for.
 const TRICKLE_PART: usize = 8;
-/// Waits in vain, one after the other, that end a torrent.
+/// Bulk mode ends after this many wasted waits.
 const IN_VAIN_MAX: u32 = 4;
-/// Torrents of one client end once in so long on average,
+/// On average, a client may leave bulk mode at most once per this interval.
 const ENDS_EVERY: Duration = Duration::from_millis(250);
-/// and so often in a row.
+/// How many exits from bulk mode may exceed that average rate in a burst.
 const ENDS_IN_A_ROW: u32 = 4;
 
-/// A read that brought publishes and nothing that is waited for.
+/// Describes a read that contained publishes and nothing that the client is waiting on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Poured {
     pub(crate) bytes: usize,
     pub(crate) publishes: u32,
-    /// With these, so many wait for a confirm.
+    /// The number of unconfirmed publishes, including those of this read.
     pub(crate) unconfirmed: u64,
-    /// Whether the client writes them in small pieces (`read_delay`). Who writes large ones gains nothing.
+    /// Whether the client sends its publishes in small writes, as detected by `read_delay`. A
+    /// client that uses large writes gains nothing from bulk mode.
     pub(crate) is_hasty: bool,
 }
 
@@ -44,7 +55,7 @@ pub(crate) struct Poured {
 enum Flow {
     #[default]
     Unknown,
-    /// So much has come since then.
+    /// The client's rate is being measured: `bytes` have arrived since `since`.
     Measured {
         since: Instant,
         bytes: usize,
@@ -55,18 +66,19 @@ enum Flow {
     },
 }
 
-/// Whether a client is one.
+/// Decides whether one connection is read in batches.
 #[derive(Debug, Default)]
 pub(crate) struct Torrent {
     flow: Flow,
-    /// The most unconfirmed publishes so far.
+    /// The highest number of unconfirmed publishes seen so far.
     window: u64,
-    /// When the ends so far will be made up for.
+    /// When past exits from bulk mode stop counting. Each exit adds [`EXIT_INTERVAL`].
     forgiven_at: Option<Instant>,
 }
 
 impl Torrent {
-    /// A read was handled. `goes_on` says whether more has come since.
+    /// Updates the state after a read was handled. `goes_on` returns whether more bytes have
+    /// arrived since that read.
     pub(crate) fn poured(&mut self, now: Instant, read: Poured, goes_on: impl FnOnce() -> bool) {
         self.window = self.window.max(read.unconfirmed);
         if self.window < WINDOW_MIN || self.is_wary(now) {
@@ -86,7 +98,7 @@ impl Torrent {
                 if in_vain >= IN_VAIN_MAX {
                     return self.ebbed(now);
                 }
-                // Not for every small change: each costs system calls.
+                // Ignore small changes of the batch size, because each change costs system calls.
                 let is_near = portion_bytes.abs_diff(wanted) < portion_bytes / TRICKLE_PART;
                 let portion_bytes = if is_near { portion_bytes } else { wanted };
                 Flow::Torrent {
@@ -116,20 +128,21 @@ impl Torrent {
             .is_some_and(|at| at > now + ENDS_EVERY * (ENDS_IN_A_ROW - 1))
     }
 
-    /// Bytes of a portion of such publishes.
+    /// Returns the batch size in bytes for publishes of the average size in this read.
     fn portion_of(&self, read: Poured) -> usize {
         let publishes = (self.window * PORTION_PERCENT / 100).min(PORTION_PUBLISHES_MAX) as usize;
         (publishes * read.bytes / read.publishes.max(1) as usize).min(PORTION_BYTES_MAX)
     }
 
-    /// The client has stopped, or waits for something, or is held.
+    /// Leaves bulk mode because the client has stopped, is waiting for something, or is not being
+    /// read.
     pub(crate) fn ebbed(&mut self, now: Instant) {
         if let Flow::Torrent { .. } = std::mem::take(&mut self.flow) {
             self.forgiven_at = Some(self.forgiven_at.map_or(now, |at| at.max(now)) + ENDS_EVERY);
         }
     }
 
-    /// How much the next read waits for.
+    /// Returns how many bytes the next read should wait for, or `None` outside bulk mode.
     pub(crate) fn portion_bytes(&self) -> Option<usize> {
         match self.flow {
             Flow::Torrent { portion_bytes, .. } => Some(portion_bytes),
@@ -142,7 +155,7 @@ impl Torrent {
 mod tests {
     use super::*;
 
-    /// Publishes 100 bytes at a time, so far apart.
+    /// Simulates a client that sends 100-byte publishes at a fixed interval.
     struct Client {
         torrent: Torrent,
         now: Instant,
@@ -160,7 +173,7 @@ mod tests {
             }
         }
 
-        /// A thousand publishes; answers whether the last ones were kept waiting.
+        /// Sends a thousand publishes. Returns whether the last ones waited in an incomplete batch.
         fn pour(&mut self, goes_on: bool) -> bool {
             let (mut left, mut waited) = (1_000, false);
             while left > 0 {

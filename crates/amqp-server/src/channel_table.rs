@@ -1,44 +1,47 @@
-//! The channels of one connection, by number, with the states that the close handshake needs.
+//! The channels of one connection, indexed by number, with the states of the close handshake.
 //!
-//! Knows which channel is open, which waits for close-ok and which were touched in this turn.
-//! Must not know methods or frames.
+//! The table also tracks which channels were *touched* (used) in the current turn, so that only
+//! those have to run their end-of-turn work.
 
 use broker::Channel;
 use rustc_hash::FxHashMap;
 
 use crate::assembler::Assembly;
 
-/// A channel number in use.
+/// The state of a channel number that is in use.
 pub(crate) enum Slot {
-    /// Open and working.
+    /// The channel is open.
     Open(Box<OpenChannel>),
-    /// We closed it; everything but close and close-ok is ignored.
+    /// The server has sent `channel.close` and awaits `close-ok`. Frames that the client had
+    /// already sent are ignored, except for those of the close handshake.
     Closing,
-    /// Our close and the client's crossed and ours was answered by its close. Its close-ok may
-    /// still come, or not: clients differ. The number may be opened again at once.
+    /// Both sides sent `channel.close` at the same time, and the client's close counts as the reply
+    /// to the server's. Some clients still send `close-ok` and some do not. The number may be
+    /// reopened at once.
     Crossed,
-    /// The client closed it in this turn. What it had sent behind its close, from another thread perhaps, is
-    /// ignored.
-    // rabbitmq: so it is until the channel's process has ended
+    /// The client closed the channel in this turn. Frames that it sent after its close, perhaps
+    /// from another thread, are ignored.
+    // rabbitmq: ignores them until the channel's process has exited
     Ended,
 }
 
 /// An open channel.
 pub(crate) struct OpenChannel {
-    /// The broker's side.
+    /// The broker's state of the channel.
     pub(crate) channel: Channel,
-    /// A publish whose content is under way.
+    /// The publish whose content is still arriving, if any.
     pub(crate) assembly: Option<Assembly>,
-    /// Something was done on it since the last end of turn.
+    /// Whether the channel was used since the last end of turn.
     pub(crate) touched: bool,
-    /// A close-ok of the number's former life may come and means nothing.
+    /// Whether a `close-ok` for the previous channel with this number may still arrive. It is
+    /// ignored.
     pub(crate) late_close_ok: bool,
-    /// What we sent of channel.flow and the client has not answered.
+    /// The server's `channel.flow` requests that the client has not replied to.
     pub(crate) flows_asked: FlowsAsked,
 }
 
-/// Flows of ours without an answer: a queue may turn faster than a client answers, and some clients
-/// never do.
+/// Counts the server's `channel.flow` requests that have no reply yet. There can be several,
+/// because a queue may change state faster than a client replies, and some clients never reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FlowsAsked {
     pauses: u32,
@@ -46,18 +49,20 @@ pub(crate) struct FlowsAsked {
 }
 
 impl FlowsAsked {
-    /// One more was sent.
+    /// Records that the server sent `channel.flow`.
     pub(crate) fn ask(&mut self, active: bool) {
         let count = self.of(active);
         *count = count.saturating_add(1);
     }
 
-    /// An answer came; it may say the opposite of what was asked. Answers false when none was due.
+    /// Records a `flow-ok`, whose `active` flag may be the opposite of the request's. Returns
+    /// `false` if no reply was outstanding.
     pub(crate) fn answer(&mut self, active: bool) -> bool {
         self.echo(active) || self.echo(!active)
     }
 
-    /// The same came back. Answers false when it was not sent.
+    /// Records a reply with the same `active` flag as a request. Returns `false` if no such request
+    /// was outstanding.
     pub(crate) fn echo(&mut self, active: bool) -> bool {
         let count = self.of(active);
         let was_asked = *count > 0;
@@ -73,14 +78,15 @@ impl FlowsAsked {
     }
 }
 
-/// All channels of a connection. Bounds: `channel_max` counted slots, 65,535 crossed ones.
+/// All channels of a connection. It holds at most `channel_max` open or closing channels, and at
+/// most 65,535 slots for crossed closes.
 pub(crate) struct ChannelTable {
     slots: FxHashMap<u16, Slot>,
-    /// Slots that are open or wait for close-ok.
+    /// The number of channels that are open or await `close-ok`.
     counted: usize,
     channel_max: u16,
     touched: Vec<u16>,
-    /// Numbers that may be in the state [`Slot::Ended`].
+    /// The numbers that may be in the state [`ChannelSlot::ClosedByClient`].
     ended: Vec<u16>,
 }
 
@@ -95,12 +101,12 @@ impl ChannelTable {
         }
     }
 
-    /// The negotiated number of channels open at once.
+    /// Returns the negotiated limit on the number of open channels.
     pub(crate) fn channel_max(&self) -> u16 {
         self.channel_max
     }
 
-    /// Whether one more would be too many. Numbers do not matter, only how many there are.
+    /// Returns whether opening another channel would exceed `channel_max`.
     // rabbitmq: channel_max limits the count, not the ids
     pub(crate) fn is_full(&self) -> bool {
         self.counted >= usize::from(self.channel_max)
@@ -110,7 +116,7 @@ impl ChannelTable {
         self.slots.get_mut(&number)
     }
 
-    /// The channel if it is open.
+    /// Returns the channel if it is open.
     pub(crate) fn open(&mut self, number: u16) -> Option<&mut OpenChannel> {
         match self.slots.get_mut(&number) {
             Some(Slot::Open(open)) => Some(open),
@@ -118,7 +124,8 @@ impl ChannelTable {
         }
     }
 
-    /// Puts a fresh channel into its slot. The caller has seen that it is free and not full.
+    /// Inserts a new channel. The caller has checked that the number is free and the table is not
+    /// full.
     pub(crate) fn insert(&mut self, number: u16, channel: Channel) {
         let late_close_ok = matches!(self.slots.get(&number), Some(Slot::Crossed));
         let open = OpenChannel {
@@ -132,7 +139,7 @@ impl ChannelTable {
         self.counted += 1;
     }
 
-    /// Takes an open channel out, leaving its slot waiting for close-ok.
+    /// Removes and returns an open channel. Its slot then awaits `close-ok`.
     pub(crate) fn begin_close(&mut self, number: u16) -> Option<OpenChannel> {
         match self.slots.get_mut(&number) {
             Some(slot @ Slot::Open(_)) => match std::mem::replace(slot, Slot::Closing) {
@@ -143,7 +150,7 @@ impl ChannelTable {
         }
     }
 
-    /// The client's close met ours.
+    /// Records that the client's `channel.close` crossed the server's.
     pub(crate) fn cross(&mut self, number: u16) {
         if let Some(slot @ Slot::Closing) = self.slots.get_mut(&number) {
             *slot = Slot::Crossed;
@@ -151,7 +158,7 @@ impl ChannelTable {
         }
     }
 
-    /// The client has closed an open channel, which is taken out.
+    /// Removes and returns an open channel that the client has closed.
     pub(crate) fn end(&mut self, number: u16) -> Option<OpenChannel> {
         let open = self.remove(number)?;
         self.slots.insert(number, Slot::Ended);
@@ -159,7 +166,8 @@ impl ChannelTable {
         Some(open)
     }
 
-    /// A turn begins: whoever uses a number that was closed in an earlier one is at fault.
+    /// Frees the numbers that the client closed in an earlier turn. From now on, using one of them
+    /// without reopening it is a protocol error.
     pub(crate) fn begin_turn(&mut self) {
         for number in self.ended.drain(..) {
             if let Some(Slot::Ended) = self.slots.get(&number) {
@@ -168,7 +176,7 @@ impl ChannelTable {
         }
     }
 
-    /// The number is free again.
+    /// Frees the number. Returns the channel if it was open.
     pub(crate) fn remove(&mut self, number: u16) -> Option<OpenChannel> {
         match self.slots.remove(&number)? {
             Slot::Open(open) => {
@@ -183,7 +191,7 @@ impl ChannelTable {
         }
     }
 
-    /// All that are open give memory back.
+    /// Lets all open channels release their spare memory.
     pub(crate) fn rest(&mut self) {
         for slot in self.slots.values_mut() {
             if let Slot::Open(open) = slot {
@@ -192,7 +200,7 @@ impl ChannelTable {
         }
     }
 
-    /// Remembers that the channel has work to finish at the end of the turn, and answers it.
+    /// Returns an open channel and marks it as having work to finish at the end of the turn.
     pub(crate) fn touch(&mut self, number: u16) -> Option<&mut OpenChannel> {
         match self.slots.get_mut(&number) {
             Some(Slot::Open(open)) => {
@@ -206,7 +214,7 @@ impl ChannelTable {
         }
     }
 
-    /// The channels that were touched in this turn and are open.
+    /// Returns the open channels that were touched in this turn.
     pub(crate) fn touched(&self) -> impl Iterator<Item = &OpenChannel> {
         let slots = self.touched.iter().map(|number| self.slots.get(number));
         slots.filter_map(|slot| match slot {
@@ -226,7 +234,7 @@ impl ChannelTable {
         }
     }
 
-    /// All open channels.
+    /// Returns all open channels.
     pub(crate) fn all_open(&mut self) -> impl Iterator<Item = &mut OpenChannel> {
         self.slots.values_mut().filter_map(|slot| match slot {
             Slot::Open(open) => Some(&mut **open),
@@ -234,7 +242,7 @@ impl ChannelTable {
         })
     }
 
-    /// Takes all open channels out; the table is empty afterwards.
+    /// Empties the table and returns the channels that were open.
     pub(crate) fn take_all(&mut self) -> Vec<OpenChannel> {
         self.touched.clear();
         self.counted = 0;

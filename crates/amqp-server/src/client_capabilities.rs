@@ -1,27 +1,28 @@
-//! What a client can bear, read once from its client-properties.
+//! The capabilities of a client, read once from the client properties in `connection.start-ok`.
 //!
-//! Knows the capabilities that change what the server sends and the few products that need
-//! care. Must not know sessions or sockets.
+//! This covers the capabilities that change what the server sends, and the quirks of the few client
+//! libraries that need special handling.
 
 use amqp::Table;
 
-/// How a client wants to be treated.
+/// The capabilities, quirks and names of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClientTraits {
-    /// Understands a connection.close that refuses its login.
+    /// Whether the client understands a `connection.close` that refuses its login.
     pub(crate) authentication_failure_close: bool,
-    /// Wants connection.blocked and connection.unblocked; others break on them.
+    /// Whether the client accepts `connection.blocked` and `connection.unblocked`. Other clients
+    /// fail on them.
     pub(crate) connection_blocked: bool,
-    /// Answers channel.flow with channel.flow instead of flow-ok.
+    /// Whether the client replies to `channel.flow` with `channel.flow` instead of `flow-ok`.
     pub(crate) echoes_flow: bool,
-    /// `product` as the client calls itself, for the log.
+    /// The client's `product` property, for the log.
     pub(crate) product: Option<Box<str>>,
-    /// `connection_name`, for the log.
+    /// The client's `connection_name` property, for the log.
     pub(crate) name: Option<Box<str>>,
 }
 
 impl ClientTraits {
-    /// Reads what counts; a capability must be boolean true.
+    /// Reads the client properties. A capability counts only if its value is the boolean `true`.
     pub(crate) fn of(client_properties: &Table) -> Self {
         let capabilities = client_properties
             .get("capabilities")
@@ -39,7 +40,7 @@ impl ClientTraits {
                 .map(Into::into)
         };
         let product = text("product");
-        // php-amqplib writes the wrong method; its echo is no wish of its own.
+        // php-amqplib replies with the wrong method. Its echo is not a flow request of its own.
         let echoes_flow = product.as_deref() == Some("AMQPLib")
             && text("platform").is_some_and(|platform| platform.starts_with("PHP"));
         Self {

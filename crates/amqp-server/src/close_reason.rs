@@ -1,4 +1,4 @@
-//! What goes wrong, and how a connection ends. Values only.
+//! Data types for failures in frame handling and for the ways in which a connection ends.
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use broker_core::Refusal;
 use crate::protocol_error::{MethodId, ProtocolFault};
 use crate::reply::Close;
 
-/// How a connection ends.
+/// Why a connection ends, which determines how it is closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The client said connection.close.
+    /// The client sent `connection.close`.
     ClosedByClient,
-    /// We say connection.close and wait for its close-ok.
+    /// The server sends `connection.close` and waits for `close-ok`.
     Closed(Close),
-    /// We say connection.close and read nothing more.
+    /// The server sends `connection.close` and decodes no further frames.
     Fatal(Close),
-    /// Nothing can or may be said.
+    /// The socket is dropped without `connection.close`, which either cannot or must not be sent.
     Dropped(String),
 }
 
@@ -32,21 +32,21 @@ impl fmt::Display for End {
     }
 }
 
-/// What went wrong with a method, a content or a frame.
+/// A failure to handle a frame, with the method to report in the close.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) cause: Cause,
     pub(crate) at: MethodId,
 }
 
-/// See [`Failure`].
+/// The cause of a [`FrameFailure`].
 #[derive(Debug)]
 pub(crate) enum Cause {
     Refused(Refusal),
     Protocol(ProtocolFault),
-    /// RabbitMQ drops the socket without a word.
+    /// A method has an unknown class. RabbitMQ drops the socket without sending `connection.close`.
     UnknownClass(u16),
-    /// Not a fault: the client closes the connection.
+    /// Not an error: the client is closing the connection.
     ClosedByClient,
 }
 

@@ -1,8 +1,35 @@
-//! One connection from accept to its end.
+//! Runs one connection from accept to close. The entry point is [`serve_connection`].
 //!
-//! The reader's loop: wait for whatever comes first (bytes, a signal of the broker, a heartbeat's
-//! due, room, shutdown), handle one read's frames as one turn, and end the connection in the
-//! way its cause deserves. Frames are understood in `frame_handler`; writing is `writer`'s task.
+//! After the handshake, a connection has two tasks. The writer task (`writer`) sends the contents
+//! of the outbox. The reader task, in this module, waits for the next event: bytes from the client,
+//! a signal from the broker, a timer, the end of a pause, or shutdown. It handles all complete
+//! frames of one read as one *turn*, using `frame_handler`. When the connection ends, its
+//! [`CloseReason`] selects the close sequence.
+//!
+//! # Flow control
+//!
+//! The server slows a client down by not reading its socket, so that TCP backpressure reaches the
+//! client and unprocessed input stays bounded. Before each wait, the reader computes a
+//! [`ReadState`] from these conditions, in order:
+//!
+//! 1. The outbox is too large, because the client sends requests but does not read the replies.
+//!    Reading resumes when the outbox has shrunk to half the limit. If nothing can be written for
+//!    [`WRITE_STALL_MAX`], the connection is dropped.
+//! 2. The client's user or vhost has reached a publish rate limit. The turn ends early, and the
+//!    frames left in the read buffer are handled first when the pause is over.
+//! 3. The client's publishes are waiting for a queue, and it does not consume. A little is still
+//!    read once per [`PARKED_READ_INTERVAL`], because the client may close or start consuming.
+//! 4. The broker's write backlog is too large, and the last turn contained a publish.
+//!
+//! The last two conditions never stop a connection that only consumes. Its acks free memory, so
+//! not reading it could keep the condition from ever clearing.
+//!
+//! While the socket is not read, the client's heartbeats and the rest of its partial messages
+//! cannot arrive. The heartbeat timeout and the check for stalled bodies are therefore suspended.
+//! Shutdown, broker signals and write errors are handled in every state.
+//!
+//! `read_delay` and `bulk_read` also postpone reads, but only by milliseconds and only to batch the
+//! work of fast publishers.
 
 use std::io;
 use std::sync::Arc;
@@ -32,23 +59,24 @@ use crate::reply::{self, Close};
 use crate::stalled_bodies::StallTimer;
 use crate::writer;
 
-/// Longest time without a written byte while so much waits that the client is not read.
+/// How long writes may make no progress while a full outbox has paused reading.
 const WRITE_STALL_MAX: Duration = Duration::from_secs(120);
 
-/// Time between two looks at a connection without heartbeats: quiet ones give memory back.
+/// The tick interval of a connection without heartbeats. On each tick, an idle connection releases
+/// its spare memory.
 const QUIET: Duration = Duration::from_secs(30);
 
-/// Time between two reads from a client whose publishes wait.
+/// The time between two reads from a client whose publishes are parked.
 const HELD_PEEK: Duration = Duration::from_secs(1);
 
-/// Most bytes of one such read: a frame of the size that clients usually negotiate.
+/// The size limit of such a read: one frame of the size that clients usually negotiate.
 const HELD_PEEK_BYTES: usize = 128 << 10;
 
-/// Longest wait for the writer to write what is left after a connection's end.
+/// How long the writer task may take to flush the outbox when the connection ends.
 const FLUSH_MAX: Duration = Duration::from_secs(10);
 
-/// Serves one socket until its connection has ended. Generic over the socket, so that TLS
-/// streams and in-memory pipes are served alike.
+/// Serves one socket until its connection has ended. It is generic over the socket so that it also
+/// works with TLS streams and in-memory pipes.
 pub(crate) async fn serve_connection<R, W>(
     reader: R,
     writer: W,
@@ -61,7 +89,7 @@ pub(crate) async fn serve_connection<R, W>(
 {
     let peer = endpoint.peer;
     tracing::info!(%peer, local = %endpoint.local, "connection accepted");
-    // Apart, so that its room is given back: the connection may live for months.
+    // Boxed so that the handshake's state is freed afterwards. The connection may live for months.
     let opening = Box::pin(handshake::open(
         reader, writer, endpoint, &context, &shutdown,
     ));
@@ -85,7 +113,7 @@ pub(crate) async fn serve_connection<R, W>(
     }
 }
 
-/// An open connection.
+/// The reader task's state for an open connection.
 struct Running<R> {
     reader: R,
     input: Input,
@@ -100,24 +128,26 @@ struct Running<R> {
     pace: Pace,
     torrent: Torrent,
     stall_timer: StallTimer,
-    /// Raised while it is one.
+    /// The socket's raised low-water mark, while the connection is in bulk mode.
     low_water: Option<LowWater>,
-    /// Since when, and at how many written bytes, the outbox keeps us from reading.
+    /// While a full outbox pauses reading: when writes last made progress, and the total bytes
+    /// written at that time.
     stalled: Option<(Instant, u64)>,
 }
 
-/// What keeps the socket from being read.
+/// Whether the socket is read and, if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
-    /// Nothing.
+    /// The socket is read normally.
     Open,
-    /// The broker has too much to store.
+    /// Too many bytes are waiting for the broker to store them.
     Pressure,
-    /// Too much waits to be written to this client.
+    /// Too many bytes are waiting to be written to this client.
     Outbox,
-    /// What the client published waits for a queue, and it takes no messages.
+    /// The client's publishes are waiting for a queue, and the client does not consume.
     Held,
-    /// Its user or vhost has published as much as a limit allows, for so long.
+    /// The client's user or vhost has reached a publish rate limit. The value is the remaining
+    /// pause.
     Paced(Duration),
 }
 
@@ -127,13 +157,13 @@ impl Gate {
     }
 }
 
-/// What came first.
+/// The event that woke the reader task.
 enum Event {
     Shutdown,
     Lost,
     Signal(Signal),
     Tick,
-    /// Partial messages are due for a check; with whether a frame was arriving.
+    /// It is time to check partial messages. The value says whether a frame was still arriving.
     StallCheck(bool),
     Read(io::Result<usize>),
     GateOpened,
@@ -156,7 +186,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
             traits,
             ..
         } = opened;
-        // Most of what opens a connection never comes again.
+        // Free the handshake's read buffer: later traffic rarely needs it.
         input.rest();
         let session = Arc::new(session);
         let drained = session.clone();
@@ -186,7 +216,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
         }
     }
 
-    /// Runs to the end, including everything that must be said and given back.
+    /// Serves the connection until it ends, then runs the close sequence and releases its
+    /// resources.
     async fn run(mut self, shutdown: &CancellationToken) -> End {
         let end = self.serve(shutdown).await;
         self.low_water = None;
@@ -196,7 +227,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
 
     async fn serve(&mut self, shutdown: &CancellationToken) -> End {
         let mut ticks = ticks(self.watch.interval().unwrap_or(QUIET));
-        // Methods may have come together with connection.open.
+        // Further methods may have arrived in the same read as `connection.open`.
         let mut outcome = self.turn().await;
         loop {
             if let Err(end) = outcome {
@@ -225,7 +256,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
                     self.turn().await
                 }
                 Event::GateOpened => Ok(()),
-                // What was read before the pause goes first.
+                // Handle the frames that were read before the pause first.
                 Event::PauseEnded => self.turn().await,
                 Event::Stalled => Err(End::Dropped(format!(
                     "client is not reading from its socket: nothing could be written for {} s",
@@ -235,7 +266,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
         }
     }
 
-    /// Handles every whole frame that was read, then lets the touched channels do their work.
+    /// Runs one turn: handles every complete frame in the read buffer, then lets the touched
+    /// channels do their end-of-turn work.
     async fn turn(&mut self) -> Result<(), End> {
         let said = self.outbox.said();
         let (used, outcome) = self.serving.frames(self.input.bytes()).await;
@@ -257,7 +289,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
         outcome
     }
 
-    /// The client has poured publishes, or done anything else.
+    /// Updates bulk mode and the low-water mark. `poured` describes a read of publishes, and is
+    /// `None` if the client did anything else or is not being read.
     fn watch_torrent(&mut self, poured: Option<Poured>) {
         let before = self.torrent.portion_bytes();
         let goes_on = || self.low_water.as_ref().is_some_and(LowWater::has_unread);
@@ -271,7 +304,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
         }
     }
 
-    /// A torrent's socket wakes nobody for less than a portion.
+    /// In bulk mode, sets the socket to wake the reader only when a full batch has arrived.
     fn raise_low_water(&mut self) {
         if let (None, Some(bytes)) = (&self.low_water, self.torrent.portion_bytes()) {
             self.low_water = self.outbox.low_water(bytes);
@@ -294,7 +327,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
         if self.session.is_held() {
             return Gate::Held;
         }
-        // Only publishers add to the pressure; whoever consumes is read, its acks free memory.
+        // Only publishers add to the write backlog. A client that only consumes is still read,
+        // because its acks free memory.
         if self.serving.publishes() > 0 && self.session.must_wait() {
             return Gate::Pressure;
         }
@@ -337,7 +371,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
                         Err(_) => *low_water = None,
                     }
                 } else if let Some(said) = pace.rest() {
-                    // Either way it is read.
+                    // The socket is read whether or not this times out.
                     let _ = tokio::time::timeout(REST_MAX, outbox.says_more(said)).await;
                 }
                 read(input, reader, gate).await
@@ -351,7 +385,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
         }
     }
 
-    /// The outbox has room, or a stall's time is over; bytes written meanwhile excuse it.
+    /// Chooses the event after the outbox has drained or the stall timeout has expired. A timeout
+    /// is not a stall if any bytes were written in the meantime.
     fn after_stall(&self, eased: bool) -> Event {
         let progress = self
             .stalled
@@ -364,7 +399,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
     }
 
     fn tick(&mut self, gate: Gate) -> Result<(), End> {
-        // A client that was told to stop may stop its heartbeats as well.
+        // A client that was told to stop publishing may stop its heartbeats as well.
         let reading = gate == Gate::Open && !self.serving.is_blocked();
         if self.input.rest_if_quiet() {
             self.serving.rest();
@@ -375,11 +410,11 @@ impl<R: AsyncRead + Unpin> Running<R> {
         }
     }
 
-    /// Says what is to be said, gives back what the session holds, and lets the socket go.
+    /// Sends the final frames, closes the session and shuts down the socket.
     async fn finish(&mut self, end: &End, shutdown: &CancellationToken) {
         match end {
             End::ClosedByClient => {
-                // Exclusive queues are gone before close-ok is heard.
+                // Exclusive queues must be deleted before the client receives `close-ok`.
                 self.close_session().await;
                 self.outbox.last_words(&reply::connection_close_ok());
                 tokio::select! {
@@ -397,7 +432,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
             End::Fatal(close) => {
                 self.outbox.last_words(&close.of_connection());
                 self.close_session().await;
-                // Where the next frame begins is not known: nothing is read as one.
+                // The next frame boundary is unknown, so further input is discarded without
+                // decoding.
                 self.flush(self.refusal_delay).await;
             }
             End::Dropped(_) => {
@@ -413,9 +449,10 @@ impl<R: AsyncRead + Unpin> Running<R> {
         self.session_closed = true;
     }
 
-    /// Whoever closed the connection ends the stream: some clients take it for a fault when the broker is first. Each
-    /// further close is answered, since several parts of a program may close the same connection.
-    // rabbitmq: for as long as close-ok is waited for
+    /// Waits for a client that sent `connection.close` to close the socket, because some clients
+    /// report an error if the broker closes it first. Every further `connection.close` gets a
+    /// reply, because several parts of a program may close the same connection.
+    // rabbitmq: uses the same timeout as for `close-ok`
     async fn leave_to_client(&mut self) {
         let end = Instant::now() + linger::close_ok_limit(self.heartbeat_s);
         let decoder = self.serving.decoder();
@@ -439,7 +476,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
         }
     }
 
-    /// Lets the writer write the rest and end the stream, then waits for the peer's end.
+    /// Lets the writer task flush the outbox and shut down its side, then waits up to `limit` for
+    /// the peer to close.
     async fn flush(&mut self, limit: Duration) {
         self.outbox.end();
         if tokio::time::timeout(FLUSH_MAX, &mut self.writer)
@@ -453,8 +491,8 @@ impl<R: AsyncRead + Unpin> Running<R> {
     }
 }
 
-/// Whatever ends the task, a bug included, ends the writer and the session as well: what the
-/// client held must not stay with nobody.
+/// Stops the writer task and closes the session however the reader task ends, including by a panic.
+/// Otherwise the client's resources would never be released.
 impl<R> Drop for Running<R> {
     fn drop(&mut self) {
         self.writer.abort();
@@ -467,8 +505,8 @@ impl<R> Drop for Running<R> {
     }
 }
 
-/// Reads what came. Of a held client a little is read once in a while: it may close, or begin to
-/// consume, and is then held no more.
+/// Reads from the socket. If the client's publishes are parked, reads only a little and after a
+/// delay: the client may close, or start consuming, which ends that state.
 async fn read<R: AsyncRead + Unpin>(
     input: &mut Input,
     reader: &mut R,
@@ -487,7 +525,7 @@ fn closed(refusal: &Refusal) -> End {
 
 fn ticks(interval: Duration) -> Interval {
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
-    // A long turn must not be followed by a burst of checks that find nothing new.
+    // Avoid a burst of ticks after a long turn. Those checks would find no new input.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }

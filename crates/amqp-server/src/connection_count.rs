@@ -11,7 +11,7 @@ pub(crate) struct ConnectionCount(Arc<AtomicUsize>);
 pub(crate) struct ConnectionPermit(ConnectionCount);
 
 impl ConnectionCount {
-    /// Counts one more connection, unless `limit` are open already.
+    /// Counts one more connection, or returns `None` if `limit` connections are already open.
     pub(crate) fn acquire(&self, limit: usize) -> Option<ConnectionPermit> {
         let one_more = |open| (open < limit).then_some(open + 1);
         let counted = self

@@ -10,23 +10,24 @@ use tokio::net::tcp::OwnedWriteHalf;
 
 use crate::options::AmqpServerOptions;
 
-/// What a connection is served with.
+/// The dependencies and settings of one connection.
 pub(crate) struct Context {
     pub(crate) broker: Broker,
     pub(crate) authenticator: Authenticator,
     pub(crate) options: Arc<AmqpServerOptions>,
     pub(crate) tls: Option<ClientTls>,
-    /// The writer's socket, where others may write to it.
+    /// The socket's write half, for direct writes that bypass the writer task. It is dangling for
+    /// TLS connections.
     pub(crate) socket: Weak<OwnedWriteHalf>,
 }
 
-/// The encryption of a connection.
+/// The TLS state of a connection.
 pub(crate) struct ClientTls {
-    /// For listings.
+    /// The details that connection listings show.
     pub(crate) details: TlsDetails,
-    /// The client showed a certificate.
+    /// Whether the client presented a certificate.
     pub(crate) has_certificate: bool,
-    /// Whom it names.
+    /// The user name taken from the certificate.
     pub(crate) certificate_name: Option<String>,
     /// An older form of that name, if it differs.
     pub(crate) legacy_certificate_name: Option<String>,
@@ -48,7 +49,7 @@ impl Context {
         }
     }
 
-    /// The client as logins see it.
+    /// Returns the client's address and certificate names for authentication.
     pub(crate) fn client(&self, endpoint: Endpoint) -> auth::Client {
         let named = self.tls.as_ref();
         auth::Client {
@@ -59,7 +60,7 @@ impl Context {
     }
 }
 
-/// The two ends of a socket.
+/// The remote and local addresses of a socket.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Endpoint {
     pub(crate) peer: SocketAddr,

@@ -1,8 +1,8 @@
-//! Methods that may have to wait, by class: protocol arguments to the broker's calls, and the
-//! broker's answers to the protocol's.
+//! Dispatches the methods that may have to wait. There is one submodule per class, which translates
+//! the method's arguments into a broker call and the result into a reply.
 //!
-//! Every method of every class is answered or refused here. The reader's task waits for each
-//! call, so replies keep their order per channel.
+//! Every method of every class is either handled or refused here. The reader task awaits each call,
+//! so the replies on a channel stay in order.
 
 mod basic;
 mod channel;
@@ -25,10 +25,10 @@ use crate::outbox::FrameOutbox;
 use crate::protocol_error::{MethodId, ProtocolFault};
 use crate::reply;
 
-/// Result of one method.
+/// The result of handling one method.
 type Outcome = Result<(), Cause>;
 
-/// What a method on an open channel works with.
+/// The channel and outbox that a method handler works with.
 struct Call<'a> {
     number: u16,
     open: &'a mut OpenChannel,
@@ -40,7 +40,7 @@ impl Call<'_> {
         self.outbox.reply(self.number, method);
     }
 
-    /// Replies unless the client asked not to be answered.
+    /// Sends the reply unless the client set `no-wait`.
     fn reply_unless(&self, nowait: bool, method: impl FnOnce() -> AMQPClass) {
         if !nowait {
             self.reply(&method());
@@ -49,7 +49,7 @@ impl Call<'_> {
 }
 
 impl Serving {
-    /// Carries out a method that `accept` did not.
+    /// Executes a method that is not on the fast path of `handle_frame`.
     pub(crate) async fn dispatch(
         &mut self,
         frame: Frame<'_>,
@@ -57,19 +57,19 @@ impl Serving {
     ) -> Result<(), Failure> {
         let number = frame.channel;
         let at = MethodId::of(frame.payload);
-        // What other channels of this connection published before is on its way before this
-        // method looks at a queue.
+        // Submit the earlier publishes of all channels of this connection before this method
+        // accesses a queue.
         self.end_turn();
-        // Clients take any answer for the word that what they sent before is done.
+        // Clients take any reply as proof that everything they sent before has been processed.
         self.session.settled().await;
         let outcome = match method {
             Method::Other(method) => self.other(frame, *method).await,
-            // Methods that only servers send, and hot ones where no channel is open.
+            // Methods that only servers send, and fast-path methods on a channel that is not open.
             _ => Err(self.misplaced(number).into()),
         };
         outcome.map_err(|cause| match &cause {
-            // Limits of channels are found where no method is at fault yet.
-            // rabbitmq: class 0, method 0
+            // A channel limit is not attributed to a method.
+            // rabbitmq: reports class 0, method 0
             Cause::Refused(_) if at == channel::OPEN => cause.at(MethodId::NONE),
             _ => cause.at(at),
         })
@@ -107,7 +107,7 @@ impl Serving {
         }
     }
 
-    /// The fault of a method that cannot come on this channel at this moment.
+    /// Returns the error for a method that is not allowed on this channel in its current state.
     fn misplaced(&mut self, number: u16) -> ProtocolFault {
         if number == 0 {
             return ProtocolFault::UnexpectedInRunning;
@@ -119,7 +119,7 @@ impl Serving {
     }
 }
 
-/// Class access is a relic: every ticket is given, none is looked at.
+/// Handles the obsolete class `access`. Every request is granted, and tickets are never checked.
 fn access(on: &Call<'_>, method: &amqp::protocol::access::AMQPMethod) -> Outcome {
     use amqp::protocol::access::AMQPMethod as Access;
     match method {
@@ -131,7 +131,7 @@ fn access(on: &Call<'_>, method: &amqp::protocol::access::AMQPMethod) -> Outcome
     }
 }
 
-/// A name without the line ends that RabbitMQ takes out of names.
+/// Removes line breaks from a name.
 // rabbitmq: CR and LF are removed from exchange and queue names
 fn clean(name: &str) -> Cow<'_, str> {
     if !name.contains(['\r', '\n']) {

@@ -1,7 +1,10 @@
-//! Frames of an open connection, understood: hot methods are carried out at once, all others go
-//! to `dispatch`. `publish` handles messages, and `control` handles errors and broker signals.
+//! Handles the frames of an open connection. The entry point is [`FrameHandler::handle_frames`].
 //!
-//! Knows the channel table, the session and the outbox; must not know the socket.
+//! Publishes, acks, nacks and rejects take the *fast path*: they are executed at once, without
+//! awaiting. All other methods take the *slow path* through `dispatch`. The submodule `publish`
+//! handles messages, and `control` handles errors and broker signals.
+//!
+//! This module never accesses the socket. It reads from a byte slice and writes to the outbox.
 
 mod control;
 mod publish;
@@ -23,11 +26,11 @@ use crate::outbox::FrameOutbox;
 use crate::partial_messages::PartialMessages;
 use crate::protocol_error::{MethodId, ProtocolFault};
 
-/// What became of a frame.
+/// The result of handling a frame on the fast path.
 enum Accepted<'a> {
-    /// Done; the content that followed took so many bytes more.
+    /// The frame was handled, together with the `taken` bytes of frames that follow it.
     Done { taken: usize },
-    /// A method that may have to wait.
+    /// The frame is a method that may have to wait and must be dispatched.
     Cold(Method<'a>),
     /// The frame completed a large message, which may have to wait for memory.
     Large(Box<assembler::Content>),
@@ -35,7 +38,7 @@ enum Accepted<'a> {
 
 const DONE: Accepted<'static> = Accepted::Done { taken: 0 };
 
-/// The state of an open connection apart from its socket.
+/// The protocol state of an open connection, without its socket.
 pub(crate) struct Serving {
     pub(crate) session: Arc<Session>,
     pub(crate) outbox: Arc<FrameOutbox>,
@@ -44,15 +47,15 @@ pub(crate) struct Serving {
     pub(crate) obeys_client_flow: bool,
     decoder: FrameDecoder,
     message_size_max: u64,
-    /// Made when the first message arrives in several parts.
+    /// Created when the first message arrives in several parts.
     partial: Option<Box<PartialMessages>>,
-    /// connection.blocked was said and not yet taken back.
+    /// Whether the broker has blocked the connection and not yet unblocked it.
     blocked: bool,
-    /// Messages that the last turn published.
+    /// The number of messages published in the last turn.
     publishes: u32,
-    /// The last turn ended early, for the client publishes faster than it may.
+    /// Whether the last turn ended early because of a publish rate limit.
     paused: bool,
-    /// Whether the last turn had anything but publishes and settlements.
+    /// Whether the last turn contained a method other than publishes and settlements.
     called: bool,
 }
 
@@ -85,25 +88,26 @@ impl Serving {
         self.decoder
     }
 
-    /// Whether the client was told to stop publishing.
+    /// Returns whether the broker has blocked the connection from publishing.
     pub(crate) fn is_blocked(&self) -> bool {
         self.blocked
     }
 
-    /// Messages that the last turn published.
+    /// Returns the number of messages published in the last turn.
     pub(crate) fn publishes(&self) -> u32 {
         self.publishes
     }
 
-    /// Whether the last turn ended early, since the client publishes faster than it may.
+    /// Returns whether the last turn ended early because of a publish rate limit.
     pub(crate) fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// Handles all whole frames of `bytes`; answers how many bytes that took.
-    /// Stops early behind a publish after which the client has to wait.
+    /// Handles all complete frames in `bytes` and returns the number of bytes consumed. Stops early
+    /// after a publish that reaches a rate limit.
     ///
-    /// What is waited for seldom is kept apart: else every connection had room for all of it, for ever.
+    /// Rarely awaited futures are boxed. Otherwise their state would enlarge every connection's
+    /// task for its whole lifetime.
     pub(crate) async fn frames(&mut self, bytes: &[u8]) -> (usize, Result<(), End>) {
         self.publishes = 0;
         self.paused = false;
@@ -152,15 +156,15 @@ impl Serving {
         }
     }
 
-    /// Whether the client waits for nothing that it has said in this turn, as far as that is not stored yet. To be
-    /// asked before the turn ends.
+    /// Returns whether the next read may be delayed: the turn contained publishes, and the client
+    /// is waiting for nothing from it except storage. Call this before the turn ends.
     pub(crate) fn can_wait(&self) -> bool {
         self.publishes > 0
             && !self.called
             && self.channels.touched().all(|open| open.channel.can_wait())
     }
 
-    /// The most publishes that wait for a confirm on one of the channels of this turn.
+    /// Returns the highest number of unconfirmed publishes among the channels touched in this turn.
     pub(crate) fn unconfirmed(&self) -> u64 {
         let each = self
             .channels
@@ -169,12 +173,12 @@ impl Serving {
         each.max().unwrap_or(0)
     }
 
-    /// Lets every touched channel do what its methods collected.
+    /// Lets every touched channel submit the work that it collected during the turn.
     pub(crate) fn end_turn(&mut self) {
         self.channels.end_turn();
     }
 
-    /// The client is quiet: its channels give memory back.
+    /// Lets the channels of an idle connection release their spare memory.
     pub(crate) fn rest(&mut self) {
         self.channels.rest();
     }
@@ -197,7 +201,8 @@ impl Serving {
                 let out_of_turn = open.assembly.as_ref().map(Assembly::out_of_turn);
                 match out_of_turn {
                     None => {}
-                    // amqp: a peer gives a channel up at any moment. rabbitmq: ends the connection, a known fault.
+                    // amqp: a peer may close a channel at any time.
+                    // rabbitmq: closes the connection instead, which is a known bug.
                     Some(_) if MethodId::of(frame.payload) == MethodId::CHANNEL_CLOSE => {
                         self.forget_assembly(frame.channel);
                     }
@@ -217,7 +222,7 @@ impl Serving {
             }
             Err(fault) => return Err(undecodable(fault, &frame)),
         };
-        // A channel that is not open has no hot methods either.
+        // The fast path needs an open channel. `dispatch` handles everything else.
         let Some(open) = self.channels.touch(number) else {
             return Ok(Accepted::Cold(method));
         };
@@ -252,16 +257,17 @@ impl Serving {
     }
 }
 
-/// Whether what becomes of a frame may depend on what is declared and permitted. Acks, and what opens and closes,
-/// wait only behind another frame that does.
+/// Returns whether handling a frame may depend on declarations or permissions, so that it must wait
+/// until the node's metadata is up to date. Acks and the methods of the classes `connection` and
+/// `channel` wait only behind a frame that does.
 fn depends_on_metadata(frame: &Frame<'_>) -> bool {
     let id = MethodId::of(frame.payload);
     let is_free = id == MethodId::BASIC_ACK || id.class == MethodId::CHANNEL_CLOSE.class;
     frame.channel != 0 && !(frame.kind == FrameKind::Method && is_free)
 }
 
-/// Whether the payload is a method that a channel under close still hears: close, close-ok, and
-/// open, which may follow a crossed close at once.
+/// Returns whether the payload is a method that a closing channel still handles: `close`,
+/// `close-ok`, or `open`, which may directly follow a crossed close.
 fn ends_a_close(payload: &[u8]) -> bool {
     matches!(
         MethodId::of(payload),

@@ -1,20 +1,21 @@
-//! Frames that follow one of their kind on the same channel: a busy client says the same over and over, and what was
-//! looked up for the first holds for all.
+//! Reads a *run*: consecutive publishes or acks on one channel.
 //!
-//! Anything else, and anything faulty, ends the row and is left where it is. Knows frames; not channels' states.
+//! A busy client repeats the same method many times, so the lookups for the first frame can be
+//! reused for the whole run. Any other frame, or an invalid one, ends the run and is left for the
+//! normal path.
 
 use amqp::{Content, FrameDecoder, FrameKind, Method, Properties};
 
 use crate::assembler;
 
-/// What follows a method frame.
+/// A cursor over the frames that follow the first method frame of a run.
 pub(crate) struct Sequel<'a> {
     decoder: FrameDecoder,
     channel: u16,
     bytes: &'a [u8],
-    /// Bytes that belong to the row so far.
+    /// The number of bytes consumed so far.
     pub(crate) taken: usize,
-    /// Of the last content.
+    /// The properties of the previous message.
     properties: Option<Properties<'a>>,
 }
 
@@ -29,7 +30,7 @@ impl<'a> Sequel<'a> {
         }
     }
 
-    /// The payload of the next method, and what is behind it.
+    /// Returns the payload of the next method frame and the bytes after it, without consuming it.
     #[inline(always)]
     fn method(&self) -> Option<(&'a [u8], &'a [u8])> {
         let bytes = self.bytes.get(self.taken..)?;
@@ -37,7 +38,7 @@ impl<'a> Sequel<'a> {
             .expected(bytes, FrameKind::Method, self.channel)
     }
 
-    /// The tag of one more ack, and whether it is `multiple`.
+    /// Consumes the next frame if it is an ack, and returns its delivery tag and `multiple` flag.
     #[inline]
     pub(crate) fn ack(&mut self) -> Option<(u64, bool)> {
         let (payload, behind) = self.method()?;
@@ -46,13 +47,14 @@ impl<'a> Sequel<'a> {
         Some((ack.delivery_tag, ack.multiple))
     }
 
-    /// The content of the publish that began the row, if it is whole.
+    /// Consumes the content of the run's first publish, if it is complete.
     #[inline(always)]
     pub(crate) fn first_content(&mut self, size_max: u64) -> Option<Content<'a>> {
         self.content(self.bytes, size_max)
     }
 
-    /// That of one more with the same `method`. Equal properties are given as the very same ones.
+    /// Consumes the next publish if its method payload equals `method`, and returns its content.
+    /// Properties that equal the previous message's are returned as the same slice.
     #[inline(always)]
     pub(crate) fn next_content(&mut self, method: &[u8], size_max: u64) -> Option<Content<'a>> {
         let (_, behind) = self.method().filter(|(payload, _)| *payload == method)?;

@@ -1,8 +1,13 @@
-//! From the first byte to connection.open-ok.
+//! The connection handshake, from the protocol header to `connection.open-ok`. The entry point is
+//! [`open`].
 //!
-//! The states are types: each owns what was settled so far and has one way on, the method that
-//! is due. Whatever else comes ends the connection, until the terms are settled without a word and
-//! after a delay that makes guessing slow. Knows SASL only by `auth`'s answers and sessions only by opening one.
+//! Each state is a type that owns the results so far and has one transition, for the input that it
+//! expects: [`AwaitHeader`], [`AwaitStartOk`], [`AwaitTuneOk`], [`AwaitOpen`] and finally
+//! [`Ready`].
+//!
+//! Any other input ends the connection. Until tuning is complete, the server sends no
+//! `connection.close` for such input, and it drops the socket after a delay that slows down
+//! password guessing. The `auth` crate evaluates SASL responses.
 
 mod login;
 mod server_properties;
@@ -30,11 +35,11 @@ use crate::reply::{self, Close};
 use transport::Wire;
 pub(crate) use tune::Tuned;
 
-/// Largest frame before tune-ok.
+/// The frame size limit before `tune-ok`.
 // rabbitmq: frames over 8192 bytes before tuning end the connection
 const FRAME_SIZE_UNTUNED: u32 = 8192;
 
-/// Everything a running connection starts with.
+/// The result of a successful handshake: the initial state of an open connection.
 pub(crate) struct Opened<R, W> {
     pub(crate) reader: R,
     pub(crate) writer: W,
@@ -47,49 +52,50 @@ pub(crate) struct Opened<R, W> {
     pub(crate) vhost: VhostName,
 }
 
-/// Why a connection was not opened.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeFault {
-    /// The first eight octets do not ask for this protocol.
+    /// The protocol header requests an unsupported protocol.
     #[error("unsupported protocol header (expected AMQP 0-9-1): {0:?}")]
     OtherProtocol(ProtocolHeader),
-    /// The client broke the protocol; it hears nothing.
+    /// The client violated the protocol. It gets no reply.
     #[error("{0}")]
     Protocol(String),
-    /// A frame that is no method on channel 0; who has agreed on the terms hears so.
+    /// A frame is not a method on channel 0. The client gets a close only if tuning is complete.
     #[error("{}", .0.explanation())]
     OtherFrame(FrameFault),
-    /// A method that is not due; likewise.
+    /// A method arrived out of order. The client gets a close only if tuning is complete.
     #[error("unexpected method {}/{} in connection state {state}", at.class, at.method)]
     OtherMethod { at: MethodId, state: &'static str },
-    /// The client may not log in. It hears so only if it can bear that.
+    /// The login was refused. The client gets a close only if it has the capability for that.
     #[error("login refused: {reason}")]
     Login {
         reason: String,
         close: Option<Close>,
     },
-    /// The client answered the offer with terms outside of it.
+    /// A value in `tune-ok` is outside the offered range.
     #[error("{}", .0.text)]
     Tune(Close),
-    /// The client is known, and may not open this vhost.
+    /// The client has logged in, but `connection.open` was refused or something else was sent
+    /// instead.
     #[error("{}", .close.text)]
     Open { close: Close, heartbeat_s: u16 },
-    /// The client changed its mind.
+    /// The client sent `connection.close`.
     #[error("client closed the connection during the handshake")]
     ClosedByClient,
-    /// The socket failed or ended.
+    /// The socket failed or was closed.
     #[error("socket error: {0}")]
     Socket(#[from] std::io::Error),
-    /// It took too long.
+    /// The handshake timeout expired.
     #[error("handshake timed out")]
     TimedOut,
-    /// The node stops.
+    /// The node is shutting down.
     #[error("the node is shutting down")]
     Shutdown,
 }
 
-/// Leads a fresh socket to an open session. When that fails, the client has heard what it may
-/// hear and the socket is done with when this returns.
+/// Performs the handshake on a new socket and opens a session. If it fails, any reply to the client
+/// has been sent and the socket is closed by the time this returns.
 pub(crate) async fn open<R, W>(
     reader: R,
     writer: W,
@@ -126,13 +132,14 @@ where
     }
 }
 
-/// The last things said to a client that was not let in.
+/// Sends the final frames, if any, to a client whose handshake failed, and waits for it to
+/// disconnect.
 async fn part(
     wire: &mut Wire<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
     fault: &HandshakeFault,
     delay: Duration,
 ) {
-    // Failures while parting change nothing: the socket is dropped next.
+    // Write errors are ignored, because the socket is dropped next.
     match fault {
         HandshakeFault::OtherProtocol(_) => {
             let _ = wire.send(&amqp::PROTOCOL_HEADER).await;
@@ -177,7 +184,7 @@ async fn part(
     }
 }
 
-/// Nothing came yet.
+/// The initial state, which expects the protocol header.
 struct AwaitHeader;
 
 impl AwaitHeader {
@@ -200,7 +207,7 @@ impl AwaitHeader {
     }
 }
 
-/// The client knows who we are; its login is due.
+/// `connection.start` was sent, and `start-ok` with the login is expected.
 struct AwaitStartOk;
 
 impl AwaitStartOk {
@@ -218,8 +225,8 @@ impl AwaitStartOk {
         let mechanism = start_ok.mechanism.as_str();
         let response = start_ok.response.as_bytes();
         context.broker.caught_up().await;
-        // Challenges (connection.secure) would be a state of their own here; no mechanism on
-        // offer sends one.
+        // A SASL challenge (`connection.secure`) would need another state here, but no supported
+        // mechanism uses one.
         let user = login::login(context, mechanism, response, endpoint, &traits)?;
         let offer = tune::Offer::of(&context.options);
         wire.say(&offer.as_method()).await?;
@@ -234,7 +241,7 @@ impl AwaitStartOk {
     }
 }
 
-/// The client is who it says; the terms are due.
+/// The client is authenticated, and `tune-ok` is expected.
 struct AwaitTuneOk {
     user: UserName,
     mechanism: String,
@@ -261,7 +268,7 @@ impl AwaitTuneOk {
     }
 }
 
-/// The terms are settled; a vhost is due.
+/// Tuning is complete, and `connection.open` with the vhost is expected.
 struct AwaitOpen {
     known: AwaitTuneOk,
     tuned: Tuned,
@@ -313,7 +320,7 @@ impl AwaitOpen {
                 tls: context.tls.as_ref().map(|tls| tls.details.clone()),
             })
             .map_err(|refusal| refused(&refusal, tuned.heartbeat_s))?;
-        // Said through the outbox, so that it comes before anything else the session says.
+        // Sent through the outbox, so that it precedes everything else that the session sends.
         outbox.reply(0, &reply::connection_open_ok());
         Ok(Ready {
             session,
@@ -326,7 +333,7 @@ impl AwaitOpen {
     }
 }
 
-/// All is settled.
+/// The final state: the session is open.
 struct Ready {
     session: Session,
     outbox: Arc<FrameOutbox>,
@@ -390,7 +397,8 @@ fn unexpected(method: &connection::AMQPMethod, state: &'static str) -> Handshake
 }
 
 impl HandshakeFault {
-    /// The fault as a client hears it that has agreed on the terms: with a close.
+    /// Converts an unexpected frame or method into an error that is reported with
+    /// `connection.close`. This applies once tuning is complete.
     fn told(self, heartbeat_s: u16) -> Self {
         let close = match self {
             Self::OtherFrame(fault) => Close::fault(&ProtocolFault::Frame(fault), MethodId::NONE),
@@ -401,7 +409,7 @@ impl HandshakeFault {
     }
 }
 
-/// A method as the bytes of its frame.
+/// Encodes a method as a frame on channel 0.
 fn frame(method: &AMQPClass) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_method(&mut bytes, 0, method);

@@ -1,21 +1,23 @@
-//! When a silent peer is dead and when we must say that we are not.
+//! Heartbeat timing: when a silent peer counts as dead, and when the server must send a heartbeat.
 //!
-//! Pure: counts checks, reads no clock and no socket. The reader asks [`HeartbeatWatch`] once an
-//! interval; the writer asks [`send_after`] how long it may stay silent.
+//! This module only counts checks and uses no clock or socket. The reader task calls
+//! [`HeartbeatMonitor::check`] once per interval. The writer task gets its longest idle time from
+//! [`send_after`].
 
 use std::time::Duration;
 
-/// Silent intervals in a row after which the peer is given up.
+/// The number of consecutive intervals without input after which the peer counts as dead.
 // rabbitmq: heartbeats, two missed checks.
 const SILENT_CHECKS_MAX: u8 = 2;
 
-/// The longest silence that we allow ourselves; `None` when heartbeats are off.
+/// Returns how long the server may send nothing before it must send a heartbeat, or `None` if
+/// heartbeats are off.
 // rabbitmq: heartbeats, sent at half the interval.
 pub(crate) fn send_after(heartbeat_s: u16) -> Option<Duration> {
     (heartbeat_s > 0).then(|| Duration::from_secs(u64::from(heartbeat_s)) / 2)
 }
 
-/// Watches whether the peer says anything at all.
+/// Detects a peer that has stopped sending.
 #[derive(Debug)]
 pub(crate) struct HeartbeatWatch {
     interval: Option<Duration>,
@@ -23,20 +25,20 @@ pub(crate) struct HeartbeatWatch {
     silent_checks: u8,
 }
 
-/// What a check found.
+/// The result of a heartbeat check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pulse {
-    /// Bytes came, or there was not enough silence yet.
+    /// Bytes have arrived, or the peer has not been silent for long enough.
     Alive,
-    /// Nothing came in two intervals.
+    /// Nothing arrived for two intervals.
     Dead,
 }
 
 impl HeartbeatWatch {
-    /// Zero seconds turn the watch off.
+    /// An interval of 0 disables the monitor.
     pub(crate) fn new(heartbeat_s: u16) -> Self {
         let interval = (heartbeat_s > 0).then(|| Duration::from_secs(u64::from(heartbeat_s)));
-        // The handshake has just been heard.
+        // The handshake counts as input for the first interval.
         Self {
             interval,
             heard: true,
@@ -44,18 +46,18 @@ impl HeartbeatWatch {
         }
     }
 
-    /// Time between two checks; `None` when heartbeats are off.
+    /// Returns the time between two checks, or `None` if heartbeats are off.
     pub(crate) fn interval(&self) -> Option<Duration> {
         self.interval
     }
 
-    /// Bytes came from the peer: any bytes count.
+    /// Records input from the peer. Any bytes count, not only heartbeat frames.
     pub(crate) fn heard(&mut self) {
         self.heard = true;
     }
 
-    /// One interval passed. While `reading` is false the peer's heartbeats lie unread in the
-    /// socket, so the watch starts afresh.
+    /// Checks the peer at the end of an interval. If `reading` is false, the peer's heartbeats may
+    /// be waiting unread in the socket, so the count is reset.
     pub(crate) fn check(&mut self, reading: bool) -> Pulse {
         if self.heard || !reading || self.interval.is_none() {
             self.heard = false;
@@ -78,7 +80,8 @@ mod tests {
     #[test]
     fn a_peer_is_dead_after_two_silent_intervals() {
         let mut watch = HeartbeatWatch::new(1);
-        // The first check still remembers the handshake, as RabbitMQ's does: 3 s for 1 s.
+        // As in RabbitMQ, the first check still counts the handshake, so a 1 s heartbeat times out
+        // after 3 s.
         assert_eq!(watch.check(true), Pulse::Alive);
         assert_eq!(watch.check(true), Pulse::Alive);
         assert_eq!(watch.check(true), Pulse::Dead);

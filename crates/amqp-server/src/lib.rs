@@ -1,9 +1,19 @@
-//! AMQP 0-9-1 for clients: sockets, handshake, heartbeats, frames to channel calls and back.
+//! The AMQP 0-9-1 server: listeners, the handshake, heartbeats, and the translation between frames
+//! and broker calls.
 //!
-//! Knows the codec (`amqp`), the engine's `Session` and `Channel` (`broker`), refusals and names
-//! (`broker-core`) and logins (`auth`). Must not know storage, the cluster or HTTP. What a method
-//! means is decided by the broker; here is decided what the protocol allows at this moment, and
-//! in which words the client hears about it.
+//! The entry point is [`AmqpServer`], which is configured with [`AmqpServerOptions`]. The broker
+//! decides what a method does. This crate decides what the protocol allows in the current state,
+//! and how results and errors are reported to the client.
+//!
+//! Each connection has a reader task and a writer task. Two terms are used throughout:
+//!
+//! - A *turn* is the handling of all complete frames from one socket read. Channels collect their
+//!   publishes and acks during a turn and submit them together at its end.
+//! - The *outbox* is a connection's buffer of encoded frames that are waiting to be written.
+//!
+//! `listener` accepts a socket, `handshake` opens the session, and `connection` runs the read loop,
+//! including flow control. Incoming frames go through `frame_handler` and `dispatch` to the
+//! broker's `Session` and `Channel`. Outgoing frames go through `outbox` and `writer`.
 
 mod assembler;
 mod bulk_read;

@@ -1,8 +1,8 @@
-//! The end of a connection: waiting, for a bounded time, until the peer has heard our last words.
+//! Lingering close: waits for a bounded time so that the peer can receive the server's final
+//! frames.
 //!
-//! A socket that is closed while unread bytes lie in it is reset by the system, and the reset can
-//! overtake a close frame. So the peer's bytes are read and thrown away. Knows frames and the two
-//! methods of the close handshake.
+//! If a socket is closed while it has unread input, the kernel resets the connection, and the reset
+//! can overtake a close frame. These functions therefore read and discard the peer's input first.
 
 use std::time::Duration;
 
@@ -12,13 +12,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use crate::protocol_error::MethodId;
 use crate::read_buffer::Input;
 
-/// Longest wait for the peer's end of the stream after ours.
+/// How long to wait for the peer to close its side after the server has closed its own.
 pub(crate) const AFTER_END: Duration = Duration::from_secs(1);
 
-/// How long a client that closes before it has opened may take to end the stream.
+/// How long a client that sends `connection.close` during the handshake may take to close the
+/// socket.
 pub(crate) const LEFT_TO_CLIENT: Duration = Duration::from_secs(5);
 
-/// Longest wait for close-ok, whatever the heartbeat is.
+/// The longest wait for `close-ok`, regardless of the heartbeat interval.
 const CLOSE_OK_SECONDS_MAX: u16 = 30;
 
 const CONNECTION_CLOSE: MethodId = MethodId {
@@ -30,18 +31,18 @@ const CONNECTION_CLOSE_OK: MethodId = MethodId {
     method: 51,
 };
 
-/// How a peer ended after it was told that the connection closes.
+/// What the peer sent while the connection was closing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastWord {
-    /// It agreed.
+    /// The peer sent `connection.close-ok`.
     CloseOk,
-    /// It wants to close as well, and waits for close-ok.
+    /// The peer sent its own `connection.close` and expects `close-ok`.
     Close,
-    /// It left, said nothing in time, or talks nonsense.
+    /// The peer disconnected, timed out or sent an invalid frame.
     Nothing,
 }
 
-/// How long a peer may take to answer connection.close.
+/// Returns how long a peer may take to reply to `connection.close`.
 // rabbitmq: the smaller of heartbeat and 30 s
 pub(crate) fn close_ok_limit(heartbeat_s: u16) -> Duration {
     let seconds = match heartbeat_s {
@@ -51,7 +52,7 @@ pub(crate) fn close_ok_limit(heartbeat_s: u16) -> Duration {
     Duration::from_secs(seconds.into())
 }
 
-/// Reads on, discarding everything, until the peer answers connection.close or `limit` is over.
+/// Discards frames until the peer sends `connection.close` or `close-ok`, or `limit` expires.
 pub(crate) async fn until_close_ok<R: AsyncRead + Unpin>(
     reader: &mut R,
     input: &mut Input,
@@ -84,7 +85,7 @@ pub(crate) async fn until_close_ok<R: AsyncRead + Unpin>(
         .unwrap_or(LastWord::Nothing)
 }
 
-/// Throws bytes away until the peer ends the stream or `limit` is over.
+/// Discards input until the peer closes its side or `limit` expires.
 pub(crate) async fn until_eof<R: AsyncRead + Unpin>(reader: &mut R, limit: Duration) {
     let discard = async {
         let mut sink = [0; 4096];

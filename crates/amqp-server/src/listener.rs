@@ -1,4 +1,5 @@
-//! Accepts sockets and gives each a task; ends them all on shutdown within bounded time.
+//! Accepts sockets and spawns a task for each. On shutdown, ends all connections within a bounded
+//! time.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,16 +21,16 @@ use crate::context::{ClientTls, Context, Endpoint};
 use crate::options::LiveOptions;
 use crate::socket::{self, SharedWriter};
 
-/// Pause after an accept that failed for want of descriptors or memory; accepting again at once
-/// would only burn the processor.
+/// The pause after `accept` has failed for lack of file descriptors or memory. Retrying at once
+/// would only waste CPU time.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a server over TLS needs.
+/// The TLS configuration of an AMQP listener.
 #[derive(Clone)]
 pub struct TlsDoor {
-    /// Does the handshakes.
+    /// Performs the TLS handshakes.
     pub acceptor: TlsAcceptor,
-    /// Which name of a client's certificate the user's name is.
+    /// Selects the name in a client's certificate that is used as the user name.
     pub login_from: CertificateName,
 }
 
@@ -39,7 +40,7 @@ pub struct AmqpServer {
     host: Arc<Host>,
 }
 
-/// What all connections of a server share.
+/// The state that all connections of a listener share.
 struct Host {
     broker: Broker,
     authenticator: Authenticator,
@@ -48,7 +49,7 @@ struct Host {
 }
 
 impl Host {
-    /// Opens the socket of a node that lets clients in again.
+    /// Reopens the listening socket when the node accepts clients again.
     fn listen_again(&self, address: SocketAddr) -> Option<TcpListener> {
         let listener = platform::listen(address, self.options.now().backlog);
         let opened = listener.and_then(TcpListener::from_std);
@@ -72,11 +73,11 @@ impl Host {
 }
 
 impl AmqpServer {
-    /// Opens the listening socket; nothing is accepted before [`AmqpServer::serve`].
-    /// Port 0 lets the system choose, see [`AmqpServer::local_addr`].
+    /// Opens the listening socket. No connection is accepted until [`AmqpServer::serve`] runs. With
+    /// port 0 the system chooses a port, which [`AmqpServer::local_addr`] returns.
     ///
     /// # Errors
-    /// What the system says about the address.
+    /// The address cannot be bound.
     pub fn bind(
         address: SocketAddr,
         broker: Broker,
@@ -96,10 +97,10 @@ impl AmqpServer {
         })
     }
 
-    /// As [`AmqpServer::bind`], over TLS.
+    /// Like [`AmqpServer::bind`], but for TLS connections.
     ///
     /// # Errors
-    /// What the system says about the address.
+    /// The address cannot be bound.
     pub fn bind_tls(
         address: SocketAddr,
         broker: Broker,
@@ -120,20 +121,20 @@ impl AmqpServer {
         })
     }
 
-    /// The address that clients reach.
+    /// Returns the address that the server listens on.
     ///
     /// # Errors
-    /// What the system says.
+    /// The system cannot report the socket's address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Serves until `shutdown` is cancelled; then closes the listener, tells every connection
-    /// (320) and returns when all have ended, at the latest after
-    /// [`AmqpServerOptions::shutdown_grace`](crate::AmqpServerOptions::shutdown_grace).
+    /// Serves connections until `shutdown` is cancelled. Then closes the listener, closes every
+    /// connection with reply code 320, and returns when all have ended or
+    /// [`AmqpServerOptions::shutdown_grace`](crate::AmqpServerOptions::shutdown_grace) has expired.
     ///
     /// # Errors
-    /// The listening socket could not be handed to the runtime.
+    /// The listening socket cannot be registered with the runtime.
     pub async fn serve(self, shutdown: CancellationToken) -> io::Result<()> {
         let address = self.local_addr()?;
         let mut listener = Some(TcpListener::from_std(self.listener)?);
@@ -142,7 +143,8 @@ impl AmqpServer {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                // A sender that is gone says nothing more, and the shutdown is near.
+                // An error means that the sender was dropped and shutdown is imminent, so it is
+                // ignored.
                 Ok(()) = admission.changed() => {
                     let admits = *admission.borrow_and_update();
                     listener = if admits { self.host.listen_again(address) } else { None };
@@ -167,7 +169,7 @@ impl AmqpServer {
     }
 }
 
-/// Waits for ever while the node lets nobody in.
+/// Accepts a socket. Never completes while the listener is suspended.
 async fn accept(listener: Option<&TcpListener>) -> io::Result<(TcpStream, SocketAddr)> {
     match listener {
         Some(listener) => listener.accept().await,
@@ -217,7 +219,8 @@ fn admit(
     }
 }
 
-/// Does the TLS handshake, which has the time that a login has, then serves the connection.
+/// Performs the TLS handshake, with the same timeout as the AMQP handshake, then serves the
+/// connection.
 async fn serve_encrypted(
     stream: TcpStream,
     door: TlsDoor,
@@ -243,7 +246,7 @@ async fn serve_encrypted(
     };
     let context = host.context(
         Some(client_tls(&accepted, door.login_from)),
-        // What is written must be encrypted.
+        // No direct writes to the socket, because all output must be encrypted.
         Weak::new(),
     );
     let (reader, writer) = tokio::io::split(accepted.stream);
@@ -282,7 +285,7 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        // A broken connection task takes nothing else with it.
+        // A panic in a connection task does not affect other connections.
         tracing::error!(%error, "connection task failed");
     }
 }

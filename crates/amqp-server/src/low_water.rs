@@ -1,16 +1,18 @@
-//! A socket that is not to wake anybody for every few bytes: whoever rests reads what has gathered afterwards.
+//! Sets a socket's receive low-water mark, so that the reader is not woken for every few bytes and
+//! can read them together later.
 //!
-//! The system's own low-water mark, for which neither the standard library nor `socket2` has a word.
+//! Neither the standard library nor `socket2` exposes `SO_RCVLOWAT`, so this calls `setsockopt`
+//! directly.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 
 use tokio::net::tcp::OwnedWriteHalf;
 
-/// Enough to wake a reader that rests.
+/// The low-water mark during a read delay. This much input wakes the reader anyway.
 pub(crate) const MUCH_BYTES: usize = 64 << 10;
 
-/// While this lives, its reader is woken for much only.
+/// A guard that keeps a socket's low-water mark raised until it is dropped.
 pub(crate) struct LowWater(Arc<OwnedWriteHalf>);
 
 impl LowWater {
@@ -20,27 +22,28 @@ impl LowWater {
         Self(socket)
     }
 
-    /// Whether anything waits to be read, however little.
+    /// Returns whether the socket has any unread bytes, even fewer than the mark.
     pub(crate) fn has_unread(&self) -> bool {
         let socket = socket2::SockRef::from(self.0.as_ref().as_ref());
         socket.peek(&mut [std::mem::MaybeUninit::uninit()]).is_ok()
     }
 }
 
-/// The system looks at once whether there is something to read.
+/// Restores the default mark. The kernel then checks at once whether the socket is readable.
 impl Drop for LowWater {
     fn drop(&mut self) {
         set(self.0.as_ref().as_ref().as_raw_fd(), 1);
     }
 }
 
-/// A system that refuses wakes the reader more often, and nothing else happens.
+/// Sets `SO_RCVLOWAT`. A failure is ignored, because it only means that the reader is woken more
+/// often.
 #[allow(
     unsafe_code,
     reason = "the system reads a number that is ours, and the socket is open"
 )]
 fn set(socket: RawFd, bytes: libc::c_int) {
-    // SAFETY: the pointer and the length are those of a number that lives as long as the call.
+    // SAFETY: the pointer and the length describe `bytes`, which outlives the call.
     unsafe {
         libc::setsockopt(
             socket,

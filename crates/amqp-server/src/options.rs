@@ -1,4 +1,4 @@
-//! What the operator decides about AMQP connections, as values with RabbitMQ's defaults.
+//! The operator's settings for AMQP connections, with RabbitMQ's defaults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,44 +7,46 @@ use arc_swap::ArcSwap;
 
 use crate::connection_count::ConnectionCount;
 
-/// The smallest frame size that may be negotiated: the protocol's own minimum. RabbitMQ refuses
-/// below 8192 and thereby shuts out old Node clients.
+/// The smallest frame size that may be negotiated, which is the protocol's minimum. RabbitMQ
+/// refuses sizes below 8192, which locks out old Node.js clients.
 // amqp 1.4.2.1.1.6 tune-ok frame-max
 pub const FRAME_SIZE_MIN: u32 = 4096;
 
-/// The largest frame size that can be offered: above it a single frame would be a memory threat.
+/// The largest frame size that can be offered. With more, a single frame could use too much memory.
 pub const FRAME_SIZE_CEILING: u32 = 16 << 20;
 
-/// The largest body that a content header may announce.
+/// The largest body size that a content header may declare.
 // rabbitmq: 512 MiB
 pub const MESSAGE_SIZE_CEILING: u64 = 512 << 20;
 
-/// Options of an [`AmqpServer`](crate::AmqpServer). Fields are plain values; out-of-range ones
-/// are brought into range by [`AmqpServerOptions::bounded`].
+/// The options of an [`AmqpServer`](crate::AmqpServer). [`AmqpServerOptions::bounded`] clamps
+/// values that are out of range.
 #[derive(Clone, Debug)]
 pub struct AmqpServerOptions {
-    /// Who we say we are in connection.start.
+    /// The server properties that are sent in `connection.start`.
     pub identity: ServerIdentity,
-    /// Offered frame size in bytes, envelope included.
+    /// The frame size to offer, in bytes and including the envelope.
     pub frame_max: u32,
-    /// Offered number of channels open at once on one connection; at least 1.
+    /// The limit on open channels per connection to offer, at least 1.
     pub channel_max: u16,
-    /// Offered heartbeat in seconds; 0 turns heartbeats off unless the client wants them.
+    /// The heartbeat interval to offer, in seconds. 0 turns heartbeats off unless the client
+    /// requests them.
     pub heartbeat_s: u16,
-    /// Largest body that is taken, in bytes.
+    /// The largest message body to accept, in bytes.
     pub max_message_size: u64,
-    /// Sockets served at once; more are closed as soon as they are accepted.
+    /// The limit on open connections. Further sockets are closed as soon as they are accepted.
     pub connections_max: usize,
-    /// From accept to connection.open-ok.
+    /// The time limit from accept to `connection.open-ok`.
     pub handshake_timeout: Duration,
-    /// How long a peer that failed before or against the protocol is kept waiting until its
-    /// socket is dropped: a brake on guessing passwords, and time to read our last words.
+    /// How long to wait before dropping the socket after a failed login or a protocol error. This
+    /// slows down password guessing and gives the peer time to read the final frames.
     pub refusal_delay: Duration,
-    /// Whether `channel.flow` from a client pauses its deliveries. RabbitMQ answers 540 instead.
+    /// Whether `channel.flow` from a client pauses its deliveries. RabbitMQ replies with 540
+    /// instead.
     pub obeys_client_flow: bool,
     /// How long connections may take to end after a shutdown.
     pub shutdown_grace: Duration,
-    /// Connections that the kernel keeps until they are accepted.
+    /// The length of the kernel's queue of connections that have not been accepted yet.
     pub backlog: i32,
 }
 
@@ -67,7 +69,7 @@ impl Default for AmqpServerOptions {
 }
 
 impl AmqpServerOptions {
-    /// The same options with every number inside its bounds.
+    /// Returns the options with every number clamped to its valid range.
     #[must_use]
     pub fn bounded(mut self) -> Self {
         self.frame_max = self.frame_max.clamp(FRAME_SIZE_MIN, FRAME_SIZE_CEILING);
@@ -79,9 +81,9 @@ impl AmqpServerOptions {
     }
 }
 
-/// Options that can be replaced while servers run. Connections that come later go by them; those
-/// that are open keep what they were told. Clones share one value, and servers that are given clones
-/// share one connection limit.
+/// Options that can be replaced while servers are running. New connections use the new values, and
+/// open connections keep theirs. Clones share one value, and servers that are given clones share
+/// one connection limit.
 #[derive(Clone, Debug)]
 pub struct LiveOptions {
     options: Arc<ArcSwap<AmqpServerOptions>>,
@@ -89,7 +91,7 @@ pub struct LiveOptions {
 }
 
 impl LiveOptions {
-    /// Replaces them.
+    /// Replaces the options.
     pub fn set(&self, options: AmqpServerOptions) {
         self.options.store(Arc::new(options.bounded()));
     }
@@ -108,23 +110,23 @@ impl From<AmqpServerOptions> for LiveOptions {
     }
 }
 
-/// The server-properties of connection.start. Clients choose behaviour by `product` and
-/// `version`, so the version is the RabbitMQ level that is spoken.
+/// The server properties of `connection.start`. Clients choose their behaviour by `product` and
+/// `version`, so `version` is the RabbitMQ version that the server is compatible with.
 #[derive(Clone, Debug)]
 pub struct ServerIdentity {
-    /// `cluster_name`.
+    /// The `cluster_name` property.
     pub cluster_name: String,
-    /// `copyright`.
+    /// The `copyright` property.
     pub copyright: String,
-    /// `information`.
+    /// The `information` property.
     pub information: String,
-    /// `platform`.
+    /// The `platform` property.
     pub platform: String,
-    /// `product`.
+    /// The `product` property.
     pub product: String,
-    /// `version`: three numbers.
+    /// The `version` property: three numbers separated by dots.
     pub version: String,
-    /// `sluicemq_version`: the version of this program.
+    /// The `sluicemq_version` property: the version of this program.
     pub sluicemq_version: String,
 }
 

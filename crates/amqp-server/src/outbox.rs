@@ -1,8 +1,22 @@
-//! A connection's way out: frames are encoded straight into the buffer that the writer sends.
+//! The outbox of a connection: the buffer of encoded frames that are waiting to be written.
 //!
-//! Everybody who has something to say to the client (the broker's deliveries and confirms, the
-//! connection's replies) appends under one short lock; nobody waits. Knows bounds,
-//! not the socket.
+//! The broker appends deliveries and confirms, and the reader task appends replies. Frames are
+//! encoded directly into the buffer under one short lock, and appending never waits for the socket.
+//! The writer task swaps the buffer for an empty one and writes it.
+//!
+//! On a connection without TLS, small output that is appended during a turn is written *directly*
+//! by the thread that ends the turn, which saves waking the writer task. A direct write happens
+//! under the lock and only if the writer task has no bytes in flight, so frames stay in order.
+//!
+//! # Backpressure
+//!
+//! Because appending never waits, three thresholds on the unwritten bytes bound the buffer:
+//!
+//! 1. At [`OUTBOX_MARK`], the broker stops dispatching deliveries to the connection. It is notified
+//!    when the outbox has drained to half of that.
+//! 2. At [`OUTBOX_PAUSE_BYTES`], the reader task stops reading, so the client cannot cause further
+//!    replies. It resumes at half of that.
+//! 3. Above [`OUTBOX_BYTES_MAX`], the buffer is discarded and the connection is dropped.
 
 use std::io::{self, IoSlice};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,48 +35,50 @@ use crate::low_water::{LowWater, MUCH_BYTES};
 use crate::outgoing;
 use crate::write_buffer::OutBuffer;
 
-/// Waiting bytes from which the connection is not read: the broker stops dispatching at its own
-/// mark far below, so what piles up here answers what the client sends without reading.
+/// The number of unwritten bytes at which the connection is no longer read. The broker stops
+/// deliveries far below this, so the excess consists of replies to a client that sends but does not
+/// read.
 pub(crate) const OUTBOX_PAUSE_BYTES: usize = 64 << 20;
 
-/// Waiting bytes above which the client counts as one that never reads, and is dropped. The
-/// bound is exceeded by no more than what one push carries.
+/// The number of unwritten bytes above which the client is dropped for not reading. The outbox
+/// exceeds this by at most one push.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 128 << 20;
 
-/// Up to so many bytes are written by the thread that ends a turn; more are worth a writer's wake-up.
+/// The most bytes that the thread ending a turn writes directly. More are worth waking the writer
+/// task for.
 const WRITTEN_AT_ONCE_BYTES_MAX: usize = 128 << 10;
 
-/// More are written behind the other outboxes of the turn.
+/// An outbox with more bytes than this is written after the other outboxes of the turn.
 const BULKY_BYTES: usize = 4 << 10;
 
-/// Most slices of one such write.
+/// The most slices in one direct write.
 const SLICES_MAX: usize = 16;
 
-/// The socket without its writer.
+/// The handles for writing to the socket without the writer task.
 #[derive(Debug)]
 struct Direct {
     this: Weak<FrameOutbox>,
-    /// The writer's: it is gone with it.
+    /// The writer task owns the socket, so this reference is dead once that task has ended.
     socket: Weak<OwnedWriteHalf>,
 }
 
-/// What waits to be written.
+/// The state behind the outbox's lock.
 #[derive(Debug, Default)]
 struct State {
     waiting: OutBuffer,
-    /// Bytes that the writer took and has not written yet.
+    /// The bytes that the writer task has taken but not yet written.
     in_flight: usize,
     written_total: u64,
     writes: u64,
-    /// The broker was told of a full outbox and waits to hear that it is drained.
+    /// Whether the outbox has reached `OUTBOX_MARK`, so the broker must be notified when it drains.
     over_mark: bool,
-    /// The broker's pushes are not wanted any more: a close was said.
+    /// Whether a final close frame was appended. Later pushes from the broker are dropped.
     sealed: bool,
-    /// Nothing more will be appended; the writer ends when all is written.
+    /// Whether appending has ended. The writer task exits once everything is written.
     ended: bool,
     error: Option<io::Error>,
     overfull: bool,
-    /// The reader rests until something is.
+    /// Whether the reader task is delaying its next read until something is appended.
     is_awaited: bool,
 }
 
@@ -72,28 +88,28 @@ impl State {
     }
 }
 
-/// See the module.
+/// A connection's outbox. The module documentation describes how it works.
 #[derive(Debug)]
 pub(crate) struct FrameOutbox {
     encoder: FrameEncoder,
     state: Mutex<State>,
     filled: Notify,
     eased: Notify,
-    /// How often something was appended. Written under the lock.
+    /// The number of appends so far. It is only written under the lock.
     said: AtomicU64,
     spoke: Notify,
     lost: CancellationToken,
-    /// Where the socket is not encrypted.
+    /// Set only for connections without TLS.
     direct: OnceLock<Direct>,
 }
 
-/// Why an outbox cannot be written any more.
+/// Why an outbox can no longer be written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Loss {
     /// The socket failed.
     #[error("socket error: {0}")]
     Socket(io::Error),
-    /// More than [`OUTBOX_BYTES_MAX`] wait.
+    /// More than [`OUTBOX_BYTES_MAX`] bytes are unwritten.
     #[error(
         "client is not reading from its socket: more than {OUTBOX_BYTES_MAX} bytes are waiting to be written"
     )]
@@ -101,7 +117,7 @@ pub(crate) enum Loss {
 }
 
 impl FrameOutbox {
-    /// `frame_max` as negotiated, in bytes.
+    /// `frame_max` is the negotiated frame size in bytes.
     pub(crate) fn new(frame_max: u32) -> Self {
         Self {
             encoder: FrameEncoder::new(frame_max),
@@ -115,14 +131,15 @@ impl FrameOutbox {
         }
     }
 
-    /// From here on small things may be written to the writer's socket by whoever said them.
+    /// Allows the threads that append small output to write it directly to `socket`.
     pub(crate) fn write_directly(self: &Arc<Self>, socket: Weak<OwnedWriteHalf>) {
         let this = Arc::downgrade(self);
         // Set once, when the connection opens.
         let _ = self.direct.set(Direct { this, socket });
     }
 
-    /// Appends what `write` says; answers the bytes that wait.
+    /// Calls `write` to append frames, and returns the number of unwritten bytes. Does nothing and
+    /// returns 0 if the outbox has ended or failed.
     fn append(&self, write: impl FnOnce(&mut State)) -> usize {
         let mut state = self.state.lock();
         if state.ended || state.overfull || state.error.is_some() {
@@ -165,7 +182,7 @@ impl FrameOutbox {
         self.append(|state| encode_method(state.waiting.small(), channel, method));
     }
 
-    /// Appends a method frame and drops whatever the broker pushes afterwards; for closes.
+    /// Appends `connection.close` or `close-ok`, and drops all later pushes from the broker.
     pub(crate) fn last_words(&self, method: &AMQPClass) {
         self.append(|state| {
             encode_method(state.waiting.small(), 0, method);
@@ -173,7 +190,7 @@ impl FrameOutbox {
         });
     }
 
-    /// Appends the answer to basic.get.
+    /// Appends `basic.get-ok` and its content.
     pub(crate) fn get_ok(
         &self,
         channel: u16,
@@ -190,16 +207,16 @@ impl FrameOutbox {
         self.append(|state| state.waiting.small().extend_from_slice(&HEARTBEAT_FRAME));
     }
 
-    /// Nothing more is said; the writer ends when what waits is written.
+    /// Ends the outbox. The writer task exits once the remaining bytes are written.
     pub(crate) fn end(&self) {
         self.state.lock().ended = true;
         self.filled.notify_one();
     }
 
-    // --- The writer's side. ---
+    // --- Called by the writer task. ---
 
-    /// Waits for something to write. False when the outbox has ended and is empty. Cancelling the
-    /// wait loses nothing.
+    /// Waits until there is something to write. Returns `false` if the outbox is empty and has
+    /// ended or overflowed. This method is cancel safe.
     pub(crate) async fn filled(&self) -> bool {
         loop {
             {
@@ -215,7 +232,7 @@ impl FrameOutbox {
         }
     }
 
-    /// Gives memory back if nothing waits.
+    /// Frees the buffer if it is empty.
     pub(crate) fn rest(&self) {
         let mut state = self.state.lock();
         if !state.waiting.has_remaining() {
@@ -230,7 +247,8 @@ impl FrameOutbox {
         state.in_flight = empty.remaining();
     }
 
-    /// `count` bytes have left. True when the broker should hear that there is room again.
+    /// Records that `count` bytes were written. Returns `true` if the broker must be notified that
+    /// the outbox has drained.
     pub(crate) fn wrote(&self, count: usize) -> bool {
         let mut state = self.state.lock();
         state.in_flight = state.in_flight.saturating_sub(count);
@@ -248,7 +266,7 @@ impl FrameOutbox {
         drained
     }
 
-    /// The socket failed.
+    /// Records a socket error and discards the unwritten bytes.
     pub(crate) fn fail(&self, error: io::Error) {
         let mut state = self.state.lock();
         state.error.get_or_insert(error);
@@ -258,14 +276,14 @@ impl FrameOutbox {
         self.lost.cancel();
     }
 
-    // --- The reader's side. ---
+    // --- Called by the reader task. ---
 
-    /// Whether so much waits that the client is not read.
+    /// Returns whether so many bytes are unwritten that the client must not be read.
     pub(crate) fn must_pause(&self) -> bool {
         self.state.lock().bytes() >= OUTBOX_PAUSE_BYTES
     }
 
-    /// Returns once waiting bytes fell under half of [`OUTBOX_PAUSE_BYTES`].
+    /// Waits until the unwritten bytes are below half of [`OUTBOX_PAUSE_BYTES`].
     pub(crate) async fn eased(&self) {
         loop {
             if self.state.lock().bytes() < OUTBOX_PAUSE_BYTES / 2 {
@@ -275,12 +293,13 @@ impl FrameOutbox {
         }
     }
 
-    /// How often something was said so far.
+    /// Returns the number of appends so far.
     pub(crate) fn said(&self) -> u64 {
         self.said.load(Ordering::Acquire)
     }
 
-    /// While it lives, the socket wakes its reader for so many bytes only. None where it is encrypted.
+    /// Raises the socket's low-water mark to `bytes` until the guard is dropped. Returns `None` for
+    /// TLS connections.
     pub(crate) fn low_water(&self, bytes: usize) -> Option<LowWater> {
         Some(LowWater::raised(
             self.direct.get()?.socket.upgrade()?,
@@ -288,7 +307,8 @@ impl FrameOutbox {
         ))
     }
 
-    /// Returns once more than so often something was said. Until then the socket wakes nobody for little.
+    /// Waits until the number of appends exceeds `than`. The socket's low-water mark is raised
+    /// meanwhile, so that small input causes no wake-ups.
     pub(crate) async fn says_more(&self, than: u64) {
         let _low_water = self.low_water(MUCH_BYTES);
         loop {
@@ -304,17 +324,17 @@ impl FrameOutbox {
         }
     }
 
-    /// Bytes written so far; tells progress.
+    /// Returns the total number of bytes written, which is used to detect progress.
     pub(crate) fn written_total(&self) -> u64 {
         self.state.lock().written_total
     }
 
-    /// Returns once nothing can be written any more.
+    /// Waits until the outbox can no longer be written.
     pub(crate) async fn lost(&self) {
         self.lost.cancelled().await;
     }
 
-    /// Why nothing can be written any more.
+    /// Returns why the outbox can no longer be written.
     pub(crate) fn loss(&self) -> Loss {
         match self.state.lock().error.take() {
             Some(error) => Loss::Socket(error),
@@ -324,16 +344,17 @@ impl FrameOutbox {
 }
 
 impl Fillable for FrameOutbox {
-    /// Under the lock, which nobody else wants for long: the write does not wait.
+    /// Writes while holding the lock. The write is non-blocking, so the lock is not held for long.
     fn write_now(&self) {
         let socket = self.direct.get().and_then(|direct| direct.socket.upgrade());
         let mut state = self.state.lock();
-        // What the writer has goes first, and it looks again behind it.
+        // Bytes that the writer task has taken must go first. It checks the outbox again
+        // afterwards.
         let may_write = state.in_flight == 0 && !state.over_mark;
         if let Some(socket) = socket.filter(|_| may_write) {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let count = state.waiting.chunks_vectored(&mut slices);
-            // The writer finds out what is wrong with a socket.
+            // Errors are ignored here. The writer task will retry the write and report them.
             let written = socket.try_write_vectored(&slices[..count]).unwrap_or(0);
             state.waiting.advance(written);
             state.written_total += written as u64;

@@ -1,4 +1,5 @@
-//! What the broker has for a client, as frames in a buffer. Knows encoders; not locks, bounds or sockets.
+//! Encodes the broker's output for a client, such as deliveries, confirms and returns, as frames in
+//! a write buffer.
 
 use std::ptr;
 
@@ -12,10 +13,10 @@ use bytes::Bytes;
 use crate::reply;
 use crate::write_buffer::OutBuffer;
 
-/// Bodies from this size on are referenced, not copied.
+/// Bodies of at least this size are referenced instead of copied.
 pub(crate) const SHARED_BODY_BYTES_MIN: usize = 8 << 10;
 
-/// Appends all of them, in order.
+/// Appends all items in order.
 pub(crate) fn encode_all(
     encoder: &FrameEncoder,
     buffer: &mut OutBuffer,
@@ -27,7 +28,7 @@ pub(crate) fn encode_all(
     }
 }
 
-/// Appends the answer to basic.get.
+/// Appends `basic.get-ok` and its content.
 pub(crate) fn encode_get_ok(
     encoder: &FrameEncoder,
     buffer: &mut OutBuffer,
@@ -42,7 +43,8 @@ pub(crate) fn encode_get_ok(
     encoder.get_ok_spliced(small, channel, get_ok, by_reference(message), place);
 }
 
-/// Appends the item, and takes along those of the `rest` that are in a row with it.
+/// Appends one item. For a delivery, also consumes and appends the leading items of `rest` that can
+/// share its method frame.
 fn encode(
     encoder: &FrameEncoder,
     buffer: &mut OutBuffer,
@@ -80,7 +82,7 @@ fn encode(
             delivery_tag,
             multiple,
         } => {
-            // rabbitmq: the requeue bit means nothing here, and is set.
+            // rabbitmq: sets the requeue bit, although it has no meaning here.
             let nack = BasicNack {
                 delivery_tag: *delivery_tag,
                 multiple: *multiple,
@@ -88,7 +90,7 @@ fn encode(
             };
             encode_nack(buffer.small(), channel, nack);
         }
-        // rabbitmq: the text of a return is the bare name.
+        // rabbitmq: the reply text of a return is only the name of the code.
         Outgoing::Return { message } => {
             let why = (ReplyCode::NoRoute.number(), ReplyCode::NoRoute.name());
             encode_return(encoder, buffer, channel, why, message);
@@ -119,7 +121,8 @@ fn encode_deliver(
         return encoder.deliver_spliced(small, channel, deliver, by_reference(first), place);
     }
     let row = encoder.deliver_first(buffer.small(), channel, deliver, content(first));
-    // The broker gives equal names as the very same ones; others merely begin a row of their own.
+    // The broker passes equal names as the same slice, so comparing pointers is enough. A false
+    // mismatch only starts a new run.
     while let [
         Outgoing::Deliver {
             consumer_tag,
@@ -161,8 +164,8 @@ fn encode_return(
     encoder.return_spliced(small, channel, &returned, by_reference(message), place);
 }
 
-/// Whether the body is sent by reference. Its owner must really hold it: the slice of another
-/// buffer would not be there to be referenced.
+/// Returns whether the body is sent by reference. It must lie inside its owner's buffer, because
+/// only the owner keeps the referenced bytes alive.
 fn is_shared(message: &MessageView<'_>) -> bool {
     message.body.len() >= SHARED_BODY_BYTES_MIN && holds(message.owner, message.body)
 }

@@ -1,4 +1,5 @@
-//! The limits on a connection's messages whose header has arrived and whose body has not.
+//! Enforces the limits on a connection's *partial messages*: those whose header has arrived but
+//! whose body is incomplete.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +11,25 @@ use crate::close_reason::Cause;
 use crate::protocol_error::ProtocolFault;
 use crate::stalled_bodies::IDLE_CHECKS_MAX;
 
-/// A connection may keep four of the largest messages, and never less than this.
+/// A connection's partial bodies may total four times the maximum message size, or this many bytes
+/// if that is more.
 const BYTES_MIN: u64 = 64 << 20;
-/// Property blocks that it may keep before a further message begins. They cannot go to disk.
+/// A connection may not start another partial message while the property blocks of its partial
+/// messages exceed this size. Properties cannot be spilled to disk.
 const PROPERTY_BYTES_MAX: u64 = 1 << 20;
 
-/// Counts the partial messages of one connection, and moves their bodies to disk when the node
-/// says so.
+/// Accounts for the partial messages of one connection, and spills their bodies to disk when the
+/// broker requires it.
 pub(crate) struct PartialMessages {
     bodies: IncomingBodies,
     message_size_max: u64,
     messages: BTreeMap<u16, Partial>,
-    /// The sums over all messages.
+    /// This and `body_bytes` are totals over all messages.
     property_bytes: u64,
     body_bytes: u64,
 }
 
-/// What one message has in memory.
+/// The memory use and progress of one partial message.
 struct Partial {
     property_bytes: u64,
     body_bytes: u64,
@@ -48,7 +51,8 @@ impl PartialMessages {
         self.messages.is_empty()
     }
 
-    /// The channel's message has begun or grown. May take the body so far out of `content`.
+    /// Records that the channel's message has started or grown. May move the body received so far
+    /// from `content` to disk.
     pub(crate) fn advance(&mut self, channel: u16, content: &mut Content) -> Result<(), Cause> {
         if !self.messages.contains_key(&channel) {
             if self.property_bytes > PROPERTY_BYTES_MAX {
@@ -72,24 +76,25 @@ impl PartialMessages {
 
     /// See [`IncomingBodies::begin_routing`].
     pub(crate) async fn begin_routing(&self, content: &Content) -> RoutedBody {
-        // A body over the limit was dropped as it arrived.
+        // A body over the size limit was discarded as it arrived.
         let size = content.body_size.min(self.message_size_max);
         self.bodies.begin_routing(size).await
     }
 
-    /// The last part of the channel's message has arrived; `content` gets the whole body.
+    /// Finishes the channel's message after its last frame. Restores any spilled parts, so that
+    /// `content` has the whole body.
     pub(crate) fn complete(&mut self, channel: u16, content: &mut Content) -> Result<(), Refusal> {
         self.count(channel, None);
         self.bodies.complete(channel, &mut content.body)
     }
 
-    /// The channel has ended.
+    /// Discards the partial message of a channel that was closed.
     pub(crate) fn forget(&mut self, channel: u16) {
         self.count(channel, None);
         self.bodies.discard(channel);
     }
 
-    /// Counts one check; returns a channel whose message has not advanced for too many of them.
+    /// Runs one progress check. Returns a channel whose message has not grown for too many checks.
     pub(crate) fn find_stalled(&mut self, is_excused: bool) -> Option<u16> {
         self.messages.iter_mut().find_map(|(channel, message)| {
             message.idle_checks = if is_excused {

@@ -1,10 +1,10 @@
-//! Faults of the protocol that a client can commit, as data. Words and reply codes are RabbitMQ's.
+//! The protocol errors that a client can cause. The texts and reply codes are RabbitMQ's.
 //!
-//! Refusals of the broker (permissions, missing queues …) are not here: see `broker_core`.
+//! The broker's refusals, such as for a missing permission or queue, are in `broker_core`.
 
 use amqp::{ContentHeaderFault, FrameFault, PropertyError, ReplyCode, TableError};
 
-/// The method that a close names; 0/0 when none is at fault.
+/// A class id and method id. A close uses it to report the failing method, or 0/0 if there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MethodId {
     pub(crate) class: u16,
@@ -12,30 +12,30 @@ pub(crate) struct MethodId {
 }
 
 impl MethodId {
-    /// No method is at fault.
+    /// The value for an error that no method caused.
     pub(crate) const NONE: Self = Self {
         class: 0,
         method: 0,
     };
-    /// basic.publish, at fault when its content is.
+    /// `basic.publish`, which is also reported for errors in its content.
     pub(crate) const BASIC_PUBLISH: Self = Self {
         class: 60,
         method: 40,
     };
 
-    /// basic.ack.
+    /// `basic.ack`.
     pub(crate) const BASIC_ACK: Self = Self {
         class: 60,
         method: 80,
     };
 
-    /// channel.close, which may come at any moment.
+    /// `channel.close`, which may arrive at any time.
     pub(crate) const CHANNEL_CLOSE: Self = Self {
         class: 20,
         method: 40,
     };
 
-    /// Reads the ids from the beginning of a method frame's payload; 0 for what is not there.
+    /// Reads the ids from the start of a method frame's payload. A missing id is 0.
     pub(crate) fn of(payload: &[u8]) -> Self {
         let number = |at: usize| match payload.get(at..at + 2) {
             Some(&[high, low]) => u16::from_be_bytes([high, low]),
@@ -48,70 +48,72 @@ impl MethodId {
     }
 }
 
-/// The client broke the protocol. Every one of these ends the connection.
+/// A protocol violation by the client. Each of these ends the connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProtocolFault {
-    /// A content header or body that nobody announced.
+    /// A content header or body frame arrived without a preceding `basic.publish`.
     #[error("expected method frame, got non method frame instead")]
     ContentWithoutPublish,
-    /// Another frame where the content header was due.
+    /// Another frame arrived instead of the content header.
     #[error("expected content header for class 60, got non content header frame instead")]
     HeaderExpected,
-    /// A content header of another class than basic.
+    /// A content header has a class other than `basic`.
     #[error("expected content header for class 60, got one for class {class} instead")]
     HeaderOfOtherClass { class: u16 },
-    /// Another frame where a body frame was due.
+    /// Another frame arrived instead of a body frame.
     #[error("expected content body, got non content body frame instead")]
     BodyExpected,
-    /// Body frames beyond the announced size.
+    /// The body frames exceed the declared size.
     #[error("content body frame exceeds remaining content size")]
     BodyTooLong,
-    /// An announced size above the protocol's ceiling.
+    /// The declared body size exceeds `MESSAGE_SIZE_CEILING`.
     #[error("content body size {size} exceeds maximum allowed size {max}")]
     BodyAnnouncedTooLarge { size: u64, max: u64 },
-    /// The frame itself is wrong.
+    /// The frame is malformed or on the wrong channel.
     #[error("{}", .0.explanation())]
     Frame(FrameFault),
-    /// A method that cannot be read; the text shows its arguments in Erlang's notation.
+    /// A method cannot be decoded. The text shows its arguments in Erlang notation.
     #[error("{text}")]
     Method { code: ReplyCode, text: String },
-    /// A malformed property block, which RabbitMQ answers with no more than the bare code.
+    /// A property block is malformed. RabbitMQ replies with only the name of the code.
     #[error("")]
     Internal,
-    /// Message headers that exceed the nesting limit.
+    /// The message headers exceed the nesting limit.
     #[error("message headers: {}", TableError::TooDeep)]
     HeadersTooDeep,
-    /// A method on a channel that is not open.
+    /// A method arrived on a channel that is not open.
     #[error("expected 'channel.open'")]
     ChannelNotOpen,
-    /// channel.open on an open channel.
+    /// `channel.open` arrived on a channel that is already open.
     #[error("second 'channel.open' seen")]
     ChannelOpenTwice,
-    /// A method that channel 0 takes only in another state.
+    /// A method arrived on channel 0 that is not valid on an open connection.
     #[error("unexpected method in connection state running")]
     UnexpectedInRunning,
-    /// A method in place of connection.open.
+    /// Another method arrived instead of `connection.open`.
     #[error("unexpected method in connection state opening")]
     UnexpectedInOpening,
-    /// A method that only servers send, or that does not belong on this channel.
+    /// The method is one that only servers send, or is not valid on this channel.
     #[error("unimplemented method")]
     UnimplementedMethod,
-    /// channel.flow from a client, where RabbitMQ's answer is wanted.
+    /// A client sent `channel.flow` to pause, and the server is configured to refuse that like
+    /// RabbitMQ.
     #[error("active=false")]
     FlowNotImplemented,
-    /// More half-received bodies than one connection may keep here.
+    /// The partial bodies of the connection exceed their size limit.
     #[error("incomplete messages of this connection exceed {max} bytes")]
     AssemblyFull { max: u64 },
-    /// The same for their properties, which stay in memory.
+    /// The properties of the connection's partial messages, which stay in memory, exceed their
+    /// limit.
     #[error("the properties of this connection's incomplete messages exceed {max} bytes")]
     AssemblyHeadersFull { max: u64 },
-    /// A body was begun and not continued.
+    /// The client stopped sending in the middle of a body.
     #[error("the message body on channel {channel} made no progress for {seconds} s")]
     BodyStalled { channel: u16, seconds: u64 },
 }
 
 impl ProtocolFault {
-    /// The fault for a content header that cannot be decoded.
+    /// Converts the error for a content header that cannot be decoded.
     #[cold]
     pub(crate) fn of_header(fault: ContentHeaderFault) -> Self {
         match fault {
@@ -122,7 +124,6 @@ impl ProtocolFault {
         }
     }
 
-    /// The reply code.
     pub(crate) fn code(&self) -> ReplyCode {
         match self {
             Self::ContentWithoutPublish
@@ -147,8 +148,8 @@ impl ProtocolFault {
         }
     }
 
-    /// The method that is at fault when this is found in a content.
-    // rabbitmq: a property block that cannot be read names no method
+    /// Returns the method to report when this error is found in a content frame.
+    // rabbitmq: reports no method for a malformed property block
     pub(crate) fn method_of_content(&self) -> MethodId {
         match self {
             Self::Internal => MethodId::NONE,
@@ -156,7 +157,8 @@ impl ProtocolFault {
         }
     }
 
-    /// After these the frame boundaries cannot be trusted: nothing more is read.
+    /// Returns whether frame boundaries can no longer be trusted, so that no further frame may be
+    /// decoded.
     pub(crate) fn is_fatal(&self) -> bool {
         matches!(self, Self::Frame(_)) && self.code() == ReplyCode::FrameError
     }
@@ -165,17 +167,17 @@ impl ProtocolFault {
 /// A value in `connection.tune-ok` that is outside the offered range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TuneFault {
-    /// Zero, where there is a limit.
+    /// The value is 0 (unlimited), but the server has a limit.
     #[error("negotiated {term} = 0 (no limit) is higher than the maximum allowed value ({max})")]
     NoLimit { term: &'static str, max: u32 },
-    /// More than was offered.
+    /// The value is higher than offered.
     #[error("negotiated {term} = {value} is higher than the maximum allowed value ({max})")]
     TooHigh {
         term: &'static str,
         value: u32,
         max: u32,
     },
-    /// Less than the protocol needs.
+    /// The value is below the protocol's minimum.
     #[error("negotiated {term} = {value} is lower than the minimum allowed value ({min})")]
     TooLow {
         term: &'static str,

@@ -1,8 +1,8 @@
-//! The bytes of a connection that were read and not yet understood.
+//! The read buffer of a connection: bytes that were received and not yet handled.
 //!
-//! One read takes at most [`READ_BYTES_MAX`]; frames are cut from the buffer as slices. The
-//! buffer comes with the first bytes, grows while reads fill it and is given back when the peer is
-//! quiet, so that an idle connection costs next to nothing. Knows no frames.
+//! One read takes at most [`READ_BYTES_MAX`] bytes, and frames are decoded as slices of the buffer.
+//! The buffer is allocated when the first bytes arrive, grows while reads fill it, and is freed
+//! when the peer is idle. An idle connection therefore uses almost no memory.
 
 use std::future::poll_fn;
 use std::io;
@@ -13,32 +13,35 @@ use std::task::{Poll, ready};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-/// Most bytes taken by one read.
+/// The size limit of one read.
 pub(crate) const READ_BYTES_MAX: usize = 128 << 10;
 
-/// Capacity for whoever has said something. Smaller than a page: what thousands of connections need for
-/// their first words would not come back to the system in pieces between what they keep.
+/// The initial capacity. It is smaller than a page, because larger buffers for the handshakes of
+/// thousands of connections would be freed between long-lived allocations and could not be returned
+/// to the system.
 const READ_BYTES_MIN: usize = 512;
 
-/// Most bytes of the first read after a rest; they pass over the stack.
+/// The size limit of the first read after the buffer was freed. That read uses a stack buffer.
 const FIRST_BYTES_MAX: usize = 4 << 10;
 
-/// Whoever says no more between two looks is quiet: heartbeats, mostly.
+/// A peer that sends at most this many bytes between two checks is idle. These are mostly
+/// heartbeats.
 const QUIET_BYTES: usize = 64;
 
-/// Read bytes that wait to be handled. Bound: one incomplete frame and one read.
+/// Received bytes that have not been handled yet. They are bounded by one incomplete frame plus one
+/// read.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
     bytes: BytesMut,
-    /// Room asked for before the next read; doubles while reads come back full. None at rest: no memory is
-    /// kept for what is waited for, perhaps for days.
+    /// The capacity to reserve before the next read. It doubles whenever a read fills it. It is 0
+    /// while the buffer is freed, so no memory is held during a wait that may last for days.
     want: usize,
-    /// Read since the last look at how quiet it is.
+    /// The bytes read since the last idle check.
     recent_bytes: usize,
 }
 
 impl Input {
-    /// What is there, oldest first.
+    /// Returns the unhandled bytes.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -48,11 +51,11 @@ impl Input {
         self.bytes.advance(count);
     }
 
-    /// Reads once. Answers the number of bytes, 0 at the end of the stream. Cancelling the wait
-    /// loses nothing.
+    /// Reads once and returns the number of bytes, or 0 at the end of the stream. This method is
+    /// cancel safe.
     ///
     /// # Errors
-    /// What the socket says.
+    /// The read fails.
     pub(crate) async fn fill(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -60,10 +63,10 @@ impl Input {
         self.fill_at_most(reader, READ_BYTES_MAX).await
     }
 
-    /// As [`Input::fill`], of at most so many bytes.
+    /// Like [`ReadBuffer::fill`], but reads at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// What the socket says.
+    /// The read fails.
     pub(crate) async fn fill_at_most(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -74,7 +77,7 @@ impl Input {
             return self.wake(reader, bytes_max).await;
         }
         self.bytes.reserve(want);
-        // `take` bounds the read even where the buffer has more room than was asked for.
+        // `take` bounds the read even if the buffer has more capacity than was reserved.
         let mut bounded = reader.take(bytes_max as u64);
         let count = bounded.read_buf(&mut self.bytes).await?;
         if count >= want {
@@ -84,7 +87,7 @@ impl Input {
         Ok(count)
     }
 
-    /// The first read after a rest.
+    /// Performs the first read after the buffer was freed. Allocates only once bytes have arrived.
     async fn wake(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -104,7 +107,8 @@ impl Input {
         Ok(count)
     }
 
-    /// Called once in a while: whoever says next to nothing needs no memory. Answers whether the peer is quiet.
+    /// Frees the buffer if the peer has sent almost nothing since the last call. Returns whether
+    /// the peer is idle. Call this periodically.
     pub(crate) fn rest_if_quiet(&mut self) -> bool {
         let is_quiet = std::mem::take(&mut self.recent_bytes) <= QUIET_BYTES;
         if is_quiet {
@@ -113,7 +117,7 @@ impl Input {
         is_quiet
     }
 
-    /// Gives memory back.
+    /// Frees the buffer unless it has unhandled bytes.
     pub(crate) fn rest(&mut self) {
         self.recent_bytes = 0;
         if self.bytes.is_empty() {

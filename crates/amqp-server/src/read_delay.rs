@@ -1,36 +1,40 @@
-//! When the next read pays. A client that publishes one small message after the other, and waits for none of them, is
-//! read in larger pieces: each read costs two system calls and a turn, whatever it brings.
+//! Decides when to delay the next read so that it returns more data.
 //!
-//! It rests until the broker has something to say to it: confirms of what the disk has taken meanwhile, or
-//! deliveries. Knows counts and times; must not know frames or sockets.
+//! Each read costs two system calls and a turn, however little it returns. A client that *streams*,
+//! which means that it publishes small messages one by one without waiting for any of them, is
+//! therefore cheaper to read in larger pieces.
+//!
+//! The delay lasts until the broker next appends to the client's outbox, either confirms for
+//! messages stored in the meantime or deliveries, and at most [`READ_DELAY_MAX`]. [`ReadDelay`]
+//! only decides, from counts. `connection` does the waiting.
 
 use std::time::Duration;
 
-/// Publishes between two words of the broker from which on a client is a hasty one. Fewer are read as they come, so
-/// that none of them misses the next write of the journal.
+/// A client is streaming if it sends this many publishes between two appends to its outbox. Fewer
+/// are read as they arrive, so that none of them misses the next journal write.
 const PUBLISHES_OF_HASTE: u32 = 16;
-/// Small reads between two such words that are no chance.
+/// This many small reads between two appends show that the client really uses small writes.
 const PIECES_OF_HASTE: u32 = 3;
-/// A read that brings so much costs little a byte, and more is there.
+/// A read of this size is already cheap per byte, and more data is likely to be waiting.
 const LARGE_BYTES: usize = 16 << 10;
-/// Longest rest: the broker may have nothing to say.
+/// The longest delay. It is needed because the broker may have nothing to send.
 pub(crate) const REST_MAX: Duration = Duration::from_millis(1);
 
-/// How hasty a client is.
+/// Tracks whether a client is streaming.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// How often the broker had spoken after the last turn.
+    /// The outbox's append count after the last turn.
     said: u64,
-    /// Since it spoke.
+    /// The publishes since the outbox was last appended to.
     publishes: u32,
-    /// Reads among them that brought few.
+    /// The reads with few publishes since the outbox was last appended to.
     pieces: u32,
     rests: bool,
 }
 
 impl Pace {
-    /// A read of so many bytes brought so many publishes, when the broker had spoken so often. Answers whether a rest
-    /// before the next one would pay.
+    /// Records a read of `bytes` bytes that contained `publishes` publishes. `said` is the outbox's
+    /// append count before the turn. Returns whether delaying the next read would pay off.
     pub(crate) fn read(&mut self, bytes: usize, publishes: u32, said: u64) -> bool {
         if said != self.said {
             (self.publishes, self.pieces) = (0, 0);
@@ -39,18 +43,20 @@ impl Pace {
         self.pieces = self
             .pieces
             .saturating_add((publishes < PUBLISHES_OF_HASTE).into());
-        // What had gathered while it rested was a heap by our doing.
+        // After a delay, a read is large only because of the delay, so it counts as small writes.
         let in_pieces = self.rests || self.pieces >= PIECES_OF_HASTE;
         self.publishes >= PUBLISHES_OF_HASTE && in_pieces && bytes < LARGE_BYTES
     }
 
-    /// What was read is handled, and the broker has spoken so often by now.
+    /// Records whether to delay the next read, and the outbox's append count at the end of the
+    /// turn.
     pub(crate) fn turned(&mut self, rests: bool, said: u64) {
         self.rests = rests;
         self.said = said;
     }
 
-    /// Whether the next read waits, and for the broker to speak more than how often.
+    /// If the next read is to be delayed, returns the append count that the outbox must exceed to
+    /// end the delay.
     pub(crate) fn rest(&self) -> Option<u64> {
         self.rests.then_some(self.said)
     }
@@ -60,7 +66,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// A read of so many publishes of 100 bytes; whether the next one waits.
+    /// Simulates a read of 100-byte publishes. Returns whether the next read is delayed.
     fn read(pace: &mut Pace, publishes: u32, said: u64) -> bool {
         let rests = pace.read(publishes as usize * 100, publishes, said);
         pace.turned(rests, said);
@@ -72,10 +78,10 @@ mod tests {
         let mut pace = Pace::default();
         assert!((0..15).all(|_| !read(&mut pace, 1, 0)));
         assert!(read(&mut pace, 1, 0));
-        // It rested until the broker spoke, and a heap was there.
+        // The read was delayed until the broker sent something, and many publishes had accumulated.
         assert!(read(&mut pace, 40, 1));
         assert!(read(&mut pace, 40, 2));
-        // Little came meanwhile.
+        // Few publishes arrived during the delay.
         assert!(!read(&mut pace, 3, 3));
         assert!(!read(&mut pace, 1, 4));
     }

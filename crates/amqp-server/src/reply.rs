@@ -1,7 +1,8 @@
-//! What is said to a client: closes with their codes and texts, and the short answers.
+//! Builds the methods that the server sends: closes with their reply codes and texts, and simple
+//! replies.
 //!
-//! The explanations come from `broker_core::Refusal` and from [`ProtocolFault`]; here they get
-//! their code's name in front and the protocol's length. Knows methods, not channels or sockets.
+//! The explanation in a close comes from `broker_core::Refusal` or [`ProtocolError`]. This module
+//! prefixes it with the name of the reply code and truncates it to the protocol's limit.
 
 use amqp::protocol::{AMQPClass, access, basic, channel, confirm, connection, exchange, queue, tx};
 use amqp::{ReplyCode, protocol_types::ShortString, reply_text};
@@ -10,7 +11,7 @@ use broker_core::refusal::Scope;
 
 use crate::protocol_error::{MethodId, ProtocolFault, TuneFault};
 
-/// A close as it goes on the wire.
+/// The arguments of `connection.close` or `channel.close`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Close {
     pub(crate) code: ReplyCode,
@@ -26,23 +27,23 @@ impl Close {
         Self { code, text, at }
     }
 
-    /// The close that answers a refusal.
+    /// Creates the close for a refusal by the broker.
     pub(crate) fn refusal(refusal: &Refusal, at: MethodId) -> Self {
         let code = ReplyCode::from_number(refusal.code().number());
         match (code, refusal) {
-            // What is broken here is for the log; the client sees the bare code.
+            // The details of an internal error belong in the log. The client sees only the code.
             (None, _) | (_, Refusal::Broken { .. }) => Self::new(ReplyCode::InternalError, "", at),
             (Some(code), refusal) => Self::new(code, &refusal.to_string(), at),
         }
     }
 
-    /// The close that answers a breach of the protocol.
+    /// Creates the close for a protocol error.
     pub(crate) fn fault(fault: &ProtocolFault, at: MethodId) -> Self {
         Self::new(fault.code(), &fault.to_string(), at)
     }
 
-    /// The close that answers bad terms. RabbitMQ drops the socket without a word, and its clients
-    /// never learn why; being told harms none of them.
+    /// Creates the close for an invalid `tune-ok`. RabbitMQ drops the socket without a close, so
+    /// its clients never learn the reason. Sending one harms no client.
     pub(crate) fn tune(fault: &TuneFault) -> Self {
         const TUNE_OK: MethodId = MethodId {
             class: 10,
@@ -51,7 +52,7 @@ impl Close {
         Self::new(ReplyCode::NotAllowed, &fault.to_string(), TUNE_OK)
     }
 
-    /// As connection.close.
+    /// Returns this close as `connection.close`.
     pub(crate) fn of_connection(&self) -> AMQPClass {
         AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {
             reply_code: self.code.number(),
@@ -61,7 +62,7 @@ impl Close {
         }))
     }
 
-    /// As channel.close.
+    /// Returns this close as `channel.close`.
     pub(crate) fn of_channel(&self) -> AMQPClass {
         AMQPClass::Channel(channel::AMQPMethod::Close(channel::Close {
             reply_code: self.code.number(),
@@ -72,8 +73,8 @@ impl Close {
     }
 }
 
-/// What a refusal on this channel ends. Channel 0 has no smaller thing to close than the
-/// connection.
+/// Returns whether a refusal on this channel closes the channel or the connection. On channel 0 it
+/// is always the connection.
 pub(crate) fn scope(refusal: &Refusal, channel: u16) -> Scope {
     if channel == 0 {
         Scope::Connection
@@ -82,8 +83,8 @@ pub(crate) fn scope(refusal: &Refusal, channel: u16) -> Scope {
     }
 }
 
-/// Names come from the wire or are generated, so they are at most 255 bytes; a longer text is
-/// cut at a character's boundary.
+/// Converts text to a short string, truncating it to 255 bytes at a character boundary. Names
+/// always fit, because they come from the wire or are generated.
 pub(crate) fn short(text: &str) -> ShortString {
     let end = text.floor_char_boundary(amqp::SHORT_STRING_BYTES_MAX);
     ShortString::try_new(&text[..end]).unwrap_or_default()
@@ -99,7 +100,7 @@ macro_rules! answers {
 }
 
 answers! {
-    /// access.request-ok; its ticket is always 1.
+    /// Returns `access.request-ok`. Its ticket is always 1.
     access_ok = Access, access, RequestOk;
     bind_exchange_ok = Exchange, exchange, BindOk;
     bind_queue_ok = Queue, queue, BindOk;
@@ -122,7 +123,7 @@ answers! {
     update_secret_ok = Connection, connection, UpdateSecretOk;
 }
 
-/// basic.cancel from the broker: the client must not answer it.
+/// Returns the server's `basic.cancel`. It has `no-wait` set, so the client must not reply.
 pub(crate) fn cancel(consumer_tag: &str) -> AMQPClass {
     let consumer_tag = short(consumer_tag);
     AMQPClass::Basic(basic::AMQPMethod::Cancel(basic::Cancel {
@@ -131,7 +132,6 @@ pub(crate) fn cancel(consumer_tag: &str) -> AMQPClass {
     }))
 }
 
-/// basic.cancel-ok.
 pub(crate) fn cancel_ok(consumer_tag: &str) -> AMQPClass {
     let consumer_tag = short(consumer_tag);
     AMQPClass::Basic(basic::AMQPMethod::CancelOk(basic::CancelOk {
@@ -139,7 +139,6 @@ pub(crate) fn cancel_ok(consumer_tag: &str) -> AMQPClass {
     }))
 }
 
-/// basic.consume-ok.
 pub(crate) fn consume_ok(consumer_tag: &str) -> AMQPClass {
     let consumer_tag = short(consumer_tag);
     AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(basic::ConsumeOk {
@@ -147,7 +146,7 @@ pub(crate) fn consume_ok(consumer_tag: &str) -> AMQPClass {
     }))
 }
 
-/// connection.blocked; the reason names the alarm.
+/// Returns `connection.blocked`. The reason names the alarm.
 pub(crate) fn blocked(reason: &str) -> AMQPClass {
     let reason = short(reason);
     AMQPClass::Connection(connection::AMQPMethod::Blocked(connection::Blocked {
@@ -155,17 +154,15 @@ pub(crate) fn blocked(reason: &str) -> AMQPClass {
     }))
 }
 
-/// channel.flow from the broker.
+/// Returns the server's `channel.flow`.
 pub(crate) fn flow(active: bool) -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::Flow(channel::Flow { active }))
 }
 
-/// channel.flow-ok.
 pub(crate) fn flow_ok(active: bool) -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::FlowOk(channel::FlowOk { active }))
 }
 
-/// queue.declare-ok.
 pub(crate) fn declare_queue_ok(name: &str, message_count: u32, consumer_count: u32) -> AMQPClass {
     let queue = short(name);
     let declared = queue::DeclareOk {
@@ -176,12 +173,10 @@ pub(crate) fn declare_queue_ok(name: &str, message_count: u32, consumer_count: u
     AMQPClass::Queue(queue::AMQPMethod::DeclareOk(declared))
 }
 
-/// queue.purge-ok.
 pub(crate) fn purge_ok(message_count: u32) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::PurgeOk(queue::PurgeOk { message_count }))
 }
 
-/// queue.delete-ok.
 pub(crate) fn delete_queue_ok(message_count: u32) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::DeleteOk(queue::DeleteOk {
         message_count,

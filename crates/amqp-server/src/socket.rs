@@ -1,4 +1,5 @@
-//! The options of accepted sockets, and a writer whose socket others may write to.
+//! Socket options for accepted connections, and a writer that shares its socket with direct writes
+//! from the outbox.
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
@@ -11,14 +12,15 @@ use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
-/// Sets an accepted socket up: small frames leave at once, and a peer whose machine vanished is
-/// found out by the system even where heartbeats are off.
+/// Configures an accepted socket. `TCP_NODELAY` sends small frames at once, and TCP keepalive
+/// detects a vanished peer even if heartbeats are off.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream).set_keepalive(true)
 }
 
-/// A writer whose socket others may write to between its own writes, as long as it lives.
+/// The writer task's handle to the socket. While it exists, other threads may write to the socket
+/// between its writes.
 pub(crate) struct SharedWriter(pub(crate) Arc<OwnedWriteHalf>);
 
 impl SharedWriter {
@@ -69,7 +71,8 @@ impl AsyncWrite for SharedWriter {
     }
 }
 
-/// Whether waiting helps after a failed accept: the process or the system is out of something.
+/// Returns whether `accept` failed because the process or the system is out of a resource, in which
+/// case waiting helps.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     !matches!(
         error.kind(),

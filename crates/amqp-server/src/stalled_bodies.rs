@@ -1,4 +1,4 @@
-//! Finds messages whose publisher has stopped sending them half way.
+//! The timer for detecting messages whose publisher has stopped sending in the middle of the body.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -8,9 +8,9 @@ use tokio::time::{Sleep, sleep};
 
 /// How often the partial messages of a connection are checked.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// A message that has made no progress in this many checks is given up.
+/// A message counts as stalled after it has made no progress for this many checks.
 pub(crate) const IDLE_CHECKS_MAX: u8 = 3;
-/// How long that takes at least.
+/// The shortest time without progress after which a message counts as stalled.
 pub(crate) const STALL_TIME: Duration = CHECK_EVERY.saturating_mul(IDLE_CHECKS_MAX as u32);
 
 /// A timer that runs only while a connection has a partial message.
@@ -23,20 +23,20 @@ pub(crate) struct StallTimer {
 }
 
 impl StallTimer {
-    /// Notes the state of the connection after a read.
+    /// Records the state of the connection after a read.
     pub(crate) fn read(&mut self, has_partial_message: bool, has_partial_frame: bool) {
         self.is_within_frame |= has_partial_frame;
         self.restart(has_partial_message);
     }
 
-    /// Starts the timer if it is needed and does not run.
+    /// Starts the timer if there is a partial message and it is not already running.
     pub(crate) fn restart(&mut self, has_partial_message: bool) {
         if has_partial_message && self.next_check.is_none() {
             self.next_check = Some(Box::pin(sleep(CHECK_EVERY)));
         }
     }
 
-    /// Waits for the next check; returns whether a frame was arriving meanwhile.
+    /// Waits for the next check. Returns whether a frame was still arriving in the meantime.
     pub(crate) async fn due(&mut self) -> bool {
         match &mut self.next_check {
             Some(next_check) => next_check.await,

@@ -1,4 +1,4 @@
-//! Connections over an in-memory pipe, with a real broker behind: bytes in, bytes out.
+//! Protocol-level tests that run connections over in-memory pipes against a real broker.
 
 mod channels;
 mod client;
@@ -29,7 +29,7 @@ use crate::connection::serve_connection;
 use crate::context::{Context, Endpoint};
 use client::Client;
 
-/// Knows guest, whose password is guest.
+/// A user directory with only the user `guest`, whose password is `guest`.
 struct OnlyGuest;
 
 impl UserDirectory for OnlyGuest {
@@ -44,7 +44,7 @@ impl UserDirectory for OnlyGuest {
     }
 }
 
-/// A broker with vhost `/` and user guest, and what is needed to serve pipes.
+/// A broker with the vhost `/` and the user `guest`, and the context for serving connections.
 struct World {
     context: Arc<Context>,
     shutdown: CancellationToken,
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// A pipe to a connection that has not said anything yet.
+    /// Starts a connection over a pipe, without performing the handshake.
     fn connect(&self) -> (Client, JoinHandle<()>) {
         let (ours, theirs) = tokio::io::duplex(1 << 20);
         let (reader, writer) = tokio::io::split(theirs);
@@ -95,14 +95,14 @@ impl World {
         (Client::new(ours), tokio::spawn(served))
     }
 
-    /// An open connection.
+    /// Returns a client that has completed the handshake.
     async fn open(&self) -> Client {
         let (mut client, _) = self.connect();
         client.handshake().await;
         client
     }
 
-    /// An open connection with channel 1 open.
+    /// Returns a client that has completed the handshake and opened channel 1.
     async fn open_channel(&self) -> Client {
         let mut client = self.open().await;
         client.open_channel(1).await;
@@ -110,7 +110,7 @@ impl World {
     }
 }
 
-/// Delays short enough for tests; heartbeats off.
+/// Returns options with short delays and without heartbeats.
 fn quick() -> AmqpServerOptions {
     AmqpServerOptions {
         refusal_delay: Duration::from_millis(20),

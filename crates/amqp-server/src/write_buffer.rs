@@ -1,36 +1,37 @@
-//! Bytes on their way to a socket, in order: small things contiguous, large bodies by reference.
+//! The write buffer of a connection: small output is stored contiguously, and large bodies by
+//! reference.
 //!
-//! Knows neither methods nor sockets; the outbox fills one while the writer empties another. As a
-//! [`Buf`] it feeds vectored writes and survives partial ones.
+//! The outbox fills one buffer while the writer task drains another. The [`Buf`] implementation
+//! supports vectored and partial writes.
 
 use std::io::IoSlice;
 
 use amqp::Splice;
 use bytes::{Buf, Bytes};
 
-/// Capacity that an emptied buffer keeps for its next turn: twice the mark at which the broker
-/// stops dispatching, so that a busy consumer's buffer is never made anew.
+/// The most capacity that a cleared buffer keeps. It is twice the threshold at which the broker
+/// stops dispatching, so a busy consumer's buffer is never reallocated.
 const KEPT_BYTES_MAX: usize = 2 << 20;
 
-/// An ordered sequence of bytes of which large parts are shared, not copied.
+/// An ordered sequence of bytes whose large parts are referenced instead of copied.
 #[derive(Debug, Default)]
 pub(crate) struct OutBuffer {
     small: Vec<u8>,
     small_at: usize,
-    /// Shared parts with the offset in `small` before which each one goes, ascending.
+    /// The referenced parts in order, each with the offset in `inline` before which it is sent.
     large: Vec<(usize, Bytes)>,
     large_at: usize,
     large_bytes: usize,
 }
 
 impl OutBuffer {
-    /// Where small things are appended.
+    /// Returns the contiguous buffer, for appending output that is copied.
     pub(crate) fn small(&mut self) -> &mut Vec<u8> {
         &mut self.small
     }
 
-    /// Where the octets round a shared body are appended, and what takes its pieces. The body
-    /// must lie in `owner`.
+    /// Returns the buffer for the bytes around a referenced body, and a callback that records each
+    /// part of that body. `body` must lie inside `owner`.
     pub(crate) fn splicing<'a>(
         &'a mut self,
         owner: &'a Bytes,
@@ -50,7 +51,7 @@ impl OutBuffer {
         (small, place)
     }
 
-    /// Forgets everything; keeps a bounded capacity.
+    /// Empties the buffer and keeps a bounded capacity.
     pub(crate) fn clear(&mut self) {
         self.small.clear();
         self.small.shrink_to(KEPT_BYTES_MAX);
@@ -60,7 +61,7 @@ impl OutBuffer {
         self.large_bytes = 0;
     }
 
-    /// Gives all memory back; for connections that went quiet.
+    /// Empties the buffer and frees all its memory, as for an idle connection.
     pub(crate) fn release(&mut self) {
         *self = Self::default();
     }

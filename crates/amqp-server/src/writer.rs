@@ -1,7 +1,7 @@
-//! The task that carries a connection's outbox to its socket.
+//! The writer task, which sends a connection's outbox to its socket.
 //!
-//! One vectored write a turn: swap the outbox's buffer, write it, look again. Says a heartbeat
-//! when it was silent for too long. Knows no methods and no channels.
+//! It repeatedly swaps out the outbox's buffer and sends it with vectored writes. It also sends a
+//! heartbeat when it has written nothing for too long.
 
 use std::io;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::heartbeat;
 use crate::outbox::FrameOutbox;
 use crate::write_buffer::OutBuffer;
 
-/// Silence after which buffers are given back where there are no heartbeats.
+/// The idle time after which buffers are freed if heartbeats are off.
 const QUIET: Duration = Duration::from_secs(30);
 
-/// Writes until the outbox is ended and empty, or the socket fails. `on_drained` is called when
-/// waiting bytes fell under half of the mark, so that deliveries go on.
+/// Writes until the outbox has ended and is empty, or the socket fails. Calls `on_drained` when a
+/// full outbox has dropped below half of `OUTBOX_MARK`, so that deliveries resume.
 pub(crate) async fn run<W, F>(
     mut socket: W,
     outbox: Arc<FrameOutbox>,
@@ -53,7 +53,7 @@ where
     let mut last_write = Instant::now();
     loop {
         let Ok(more) = tokio::time::timeout_at(last_write + silence, outbox.filled()).await else {
-            // Quiet connections hold no buffers.
+            // Idle connections hold no buffers.
             turn.release();
             outbox.rest();
             if silence_max.is_some() {

@@ -1,4 +1,4 @@
-//! Contents cut into frames in every way, and every way in which they can be wrong.
+//! Tests of message assembly with contents that are split in different ways or invalid.
 
 use amqp::{Content as OutContent, FrameEncoder, Properties};
 
@@ -52,7 +52,7 @@ fn fault(step: Result<Step, ProtocolFault>) -> (u16, String) {
     (fault.code().number(), fault.to_string())
 }
 
-/// The frames of a publish without its method frame.
+/// Returns the frames of a publish without its method frame.
 fn content_frames(channel: u16, body: &[u8]) -> Vec<u8> {
     let mut frames = Vec::new();
     let content = OutContent {
@@ -160,7 +160,7 @@ fn malformed_properties_are_an_internal_error() {
     }
 }
 
-/// What is found must not depend on which properties came before.
+/// Parses a content, and asserts that the result does not depend on the previous properties.
 fn whole(bytes: &[u8], channel: u16, size_max: u64) -> Option<(amqp::Content<'_>, &[u8])> {
     let found = whole_content(&DECODER, bytes, channel, size_max, None);
     for known in [&[0, 0][..], &[0x10, 0, 2]] {

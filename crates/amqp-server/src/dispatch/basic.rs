@@ -1,4 +1,4 @@
-//! Class basic without the methods that come with every message.
+//! Handles class `basic`, except for publish, ack, nack and reject, which take the fast path.
 
 use amqp::protocol::basic::{self, AMQPMethod as Basic};
 use amqp::{BasicGetOk, Table};
@@ -16,7 +16,7 @@ pub(super) async fn basic(
     payload: &[u8],
 ) -> Outcome {
     match method {
-        // rabbitmq: the global flag is not looked at
+        // rabbitmq: ignores the `global` flag
         Basic::Qos(qos) => {
             on.open.channel.qos(prefetch_size(payload), qos.prefetch_count)?;
             on.reply(&reply::qos_ok());
@@ -29,7 +29,8 @@ pub(super) async fn basic(
             on.reply_unless(cancel.nowait, ok);
             Ok(())
         }
-        // rabbitmq: a client that answers our cancel although it must not, cancels
+        // rabbitmq: a `cancel-ok` for the server's cancel is not allowed, but is treated as a
+        // cancel
         Basic::CancelOk(cancel) => {
             on.open.channel.cancel(cancel.consumer_tag.as_str()).await;
             Ok(())
@@ -48,7 +49,7 @@ pub(super) async fn basic(
         | Basic::GetOk(_)
         | Basic::GetEmpty(_)
         | Basic::RecoverOk(_)
-        // Decoded by hand and carried out before they come here.
+        // `frame_handler` decodes and executes these, so they do not get here.
         | Basic::Publish(_)
         | Basic::Ack(_)
         | Basic::Reject(_)
@@ -56,7 +57,7 @@ pub(super) async fn basic(
     }
 }
 
-/// The first argument of basic.qos, which `amq-protocol` leaves out.
+/// Reads the first argument of `basic.qos`, which `amq-protocol` omits.
 fn prefetch_size(payload: &[u8]) -> u32 {
     match payload.get(4..8) {
         Some(&[a, b, c, d]) => u32::from_be_bytes([a, b, c, d]),
@@ -76,7 +77,7 @@ async fn consume(on: &mut Call<'_>, call: basic::Consume, table: Table) -> Outco
             arguments: table,
         })
         .await?;
-    // consume-ok comes before the first delivery.
+    // `consume-ok` must precede the first delivery.
     on.reply_unless(call.nowait, || reply::consume_ok(tag.as_str()));
     on.open.channel.start_consumer(&tag);
     Ok(())

@@ -1,4 +1,4 @@
-//! Class channel: opening, closing, and the pauses that either side asks for.
+//! Handles class `channel`: open, close, and flow control in both directions.
 
 use amqp::protocol::channel::AMQPMethod as Channel;
 use broker_core::Refusal;
@@ -9,7 +9,7 @@ use crate::frame_handler::Serving;
 use crate::protocol_error::{MethodId, ProtocolFault};
 use crate::reply;
 
-/// channel.open.
+/// The id of `channel.open`.
 pub(super) const OPEN: MethodId = MethodId {
     class: 20,
     method: 10,
@@ -32,7 +32,7 @@ impl Serving {
 
     fn open_channel(&mut self, number: u16) -> Outcome {
         match self.channels.slot(number) {
-            // Ours until close-ok came.
+            // A closing channel's number stays in use until `close-ok` arrives.
             Some(Slot::Open(_) | Slot::Closing) => {
                 return Err(ProtocolFault::ChannelOpenTwice.into());
             }
@@ -48,7 +48,7 @@ impl Serving {
         Ok(())
     }
 
-    /// channel.close from the client.
+    /// Handles `channel.close` from the client.
     async fn end_channel(&mut self, number: u16) -> Outcome {
         match self.channels.slot(number) {
             None => return Err(ProtocolFault::ChannelNotOpen.into()),
@@ -78,7 +78,7 @@ impl Serving {
         }
     }
 
-    /// The client pauses or resumes its own deliveries.
+    /// Handles `channel.flow`, with which the client pauses or resumes its deliveries.
     fn flow(&mut self, number: u16, active: bool) -> Outcome {
         let Some(open) = self.channels.open(number) else {
             return Err(ProtocolFault::ChannelNotOpen.into());
@@ -89,7 +89,8 @@ impl Serving {
         if !active && !self.obeys_client_flow {
             return Err(ProtocolFault::FlowNotImplemented.into());
         }
-        // Between flow-ok(false) and flow-ok(true) the client sees no delivery.
+        // The order ensures that the client sees no delivery between `flow-ok(false)` and
+        // `flow-ok(true)`.
         if active {
             self.outbox.reply(number, &reply::flow_ok(active));
             open.channel.flow(active);
@@ -100,8 +101,9 @@ impl Serving {
         Ok(())
     }
 
-    /// The answer to a flow of ours is not waited for: some clients never give it, some say the
-    /// opposite. Without a flow of ours it is a breach.
+    /// Handles the reply to the server's `channel.flow`. The server never waits for it, because
+    /// some clients do not send it and some send the opposite flag. An unsolicited `flow-ok` is a
+    /// protocol error.
     fn flow_ok(&mut self, number: u16, active: bool) -> Outcome {
         let Some(open) = self.channels.open(number) else {
             return Err(ProtocolFault::ChannelNotOpen.into());

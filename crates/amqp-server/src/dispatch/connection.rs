@@ -1,4 +1,4 @@
-//! Class connection on channel 0 of an open connection.
+//! Handles class `connection` on channel 0 after the handshake.
 
 use amqp::protocol::connection::AMQPMethod as Connection;
 
@@ -28,8 +28,8 @@ impl Serving {
         }
     }
 
-    /// Passwords are looked at when a connection opens, so that the new one needs no look; what
-    /// the user may do is looked at anew.
+    /// Handles `connection.update-secret`. Passwords are only checked when a connection opens, so
+    /// the new secret is ignored. The user's permissions are checked again.
     // rabbitmq: update-secret
     async fn update_secret(&mut self) -> Outcome {
         self.session.check_vhost_access()?;

@@ -1,4 +1,4 @@
-//! Class exchange.
+//! Handles class `exchange`: declare, delete, bind and unbind.
 
 use amqp::Table;
 use amqp::protocol::exchange::AMQPMethod as Exchange;

@@ -1,4 +1,4 @@
-//! Class queue.
+//! Handles class `queue`: declare, bind, unbind, purge and delete.
 
 use amqp::Table;
 use amqp::protocol::queue::AMQPMethod as Queue;

@@ -1,4 +1,4 @@
-//! Classes confirm and tx.
+//! Handles the classes `confirm` and `tx`.
 
 use amqp::protocol::confirm::AMQPMethod as Confirm;
 use amqp::protocol::tx::AMQPMethod as Tx;

@@ -10,7 +10,7 @@ use crate::protocol_error::MethodId;
 use crate::reply::{self, Close};
 
 impl Serving {
-    /// Carries a failure out: closes the channel, or answers how the connection ends.
+    /// Handles a failure. Closes the channel, or returns the reason for closing the connection.
     pub(crate) async fn fail(&mut self, channel: u16, failure: Failure) -> Result<(), End> {
         let Failure { cause, at } = failure;
         match cause {
@@ -26,7 +26,7 @@ impl Serving {
             }
             Cause::Refused(refusal) => match reply::scope(&refusal, channel) {
                 Scope::Connection => Err(End::Closed(Close::refusal(&refusal, at))),
-                // A channel that did not come to be cannot be closed.
+                // A channel that failed to open cannot be closed, so close the connection.
                 Scope::Channel if self.channels.open(channel).is_none() => {
                     Err(End::Closed(Close::refusal(&refusal, at)))
                 }
@@ -38,8 +38,8 @@ impl Serving {
         }
     }
 
-    /// Ends a channel from our side: its publishes so far count, everything else on it is ignored
-    /// until close-ok.
+    /// Closes a channel from the server's side. Its publishes so far take effect. Further frames on
+    /// it are ignored until `close-ok`.
     async fn close_channel(&mut self, number: u16, refusal: &Refusal, at: MethodId) {
         self.forget_assembly(number);
         let Some(mut open) = self.channels.begin_close(number) else {
@@ -55,7 +55,7 @@ impl Serving {
         self.outbox.reply(number, &close.of_channel());
     }
 
-    /// Ends all channels; their publishes so far count.
+    /// Closes all channels. Their publishes so far take effect.
     pub(crate) async fn close_channels(&mut self) {
         self.session.silence();
         self.partial = None;
@@ -65,15 +65,15 @@ impl Serving {
             }
             open.channel.close()
         });
-        // Side by side: each may wait for its acks to be committed.
+        // Close them concurrently, because each may wait for its acks to be committed.
         futures::future::join_all(closing).await;
     }
 
-    /// Does what the broker wants of this connection.
+    /// Acts on a signal from the broker.
     pub(crate) async fn signal(&mut self, signal: Signal) -> Result<(), End> {
         match signal {
             Signal::CloseChannel { number, refusal } => {
-                // The client may have closed it meanwhile.
+                // The client may have closed the channel in the meantime.
                 if self.channels.open(number).is_none() {
                     return Ok(());
                 }

@@ -19,8 +19,8 @@ use crate::reply::Close;
 use crate::stalled_bodies::STALL_TIME;
 
 impl Serving {
-    /// Takes a method whose names are no UTF-8, which only a publish may have.
-    // rabbitmq: keys of messages are octets, all other names are text
+    /// Handles a method with a name that is not UTF-8, which is allowed only in `basic.publish`.
+    // rabbitmq: a message's routing key may be any bytes, but all other names must be UTF-8
     #[cold]
     pub(super) fn raw_publish<'a>(
         &mut self,
@@ -41,8 +41,9 @@ impl Serving {
         }
     }
 
-    /// Takes basic.publish: together with its content when that is all here, else as the
-    /// beginning of an assembly. Those that follow with the same method are taken along.
+    /// Handles `basic.publish`. If its content is already in `rest`, publishes it together with any
+    /// directly following messages that have an identical method frame. Otherwise starts an
+    /// assembly.
     pub(super) fn publish<'a>(
         &mut self,
         frame: &Frame<'_>,
@@ -68,7 +69,8 @@ impl Serving {
             body: first.body,
         };
         self.publishes += 1;
-        // What was taken before a refusal is read again, and passed over: its channel is closing then.
+        // After a refusal, the frames consumed here are decoded again and ignored, because their
+        // channel is then closing.
         let taken = open.channel.publish_row(
             publish,
             #[inline(always)]
@@ -87,12 +89,12 @@ impl Serving {
         })
     }
 
-    /// Takes a content header or body frame on channel ≥ 1.
+    /// Handles a content header or body frame on a channel other than 0.
     pub(super) fn content(&mut self, frame: Frame<'_>) -> Result<Accepted<'static>, Failure> {
         let number = frame.channel;
         let assembly = match self.channels.slot(number) {
             Some(Slot::Open(open)) => open.assembly.take(),
-            // In flight when the channel was closed.
+            // The frame was in flight when the channel was closed.
             Some(Slot::Closing | Slot::Crossed | Slot::Ended) => return Ok(DONE),
             None => None,
         };
@@ -117,13 +119,13 @@ impl Serving {
         Ok(DONE)
     }
 
-    /// Keeps a message whose header, or a further part of whose body, has just arrived.
+    /// Stores an incomplete message after its header or another part of its body has arrived.
     fn keep(&mut self, number: u16, mut assembly: Assembly, is_new: bool) -> Result<(), Failure> {
         let Some(open) = self.channels.open(number) else {
             return Ok(());
         };
         if let Assembly::AwaitBody { content, .. } = &mut assembly {
-            // rabbitmq: a message that is too large is refused for that, whatever else is wrong.
+            // rabbitmq: an oversized message is refused for its size, even if it has other errors.
             if is_new && content.body_size <= self.message_size_max {
                 let PublishCall {
                     exchange,
@@ -159,14 +161,14 @@ impl Serving {
         }
     }
 
-    /// Whether a message has begun to arrive and is not complete.
+    /// Returns whether any channel has a message whose body is incomplete.
     pub(crate) fn has_partial_message(&self) -> bool {
         self.partial
             .as_ref()
             .is_some_and(|partial| !partial.is_empty())
     }
 
-    /// Ends the connection if one of its partial messages has stalled. `is_excused` says that the
+    /// Ends the connection if one of its partial messages has stalled. `is_excused` means that the
     /// client could not have made progress since the last check.
     pub(crate) fn check_progress(&mut self, is_excused: bool) -> Result<(), End> {
         let partial = self.partial.as_mut();
@@ -189,7 +191,8 @@ impl Serving {
                 match futures::poll!(routed.as_mut()) {
                     Poll::Ready(routed) => Some(routed),
                     Poll::Pending => {
-                        // The wait may be for this connection's own earlier messages.
+                        // Submit this connection's earlier messages first, because the wait may be
+                        // for them.
                         self.channels.end_turn();
                         Some(routed.await)
                     }
@@ -206,7 +209,7 @@ impl Serving {
                 .complete(number, &mut content)
                 .map_err(refused_publish)?;
         }
-        // rabbitmq: refused only when the whole body has come
+        // rabbitmq: refuses an oversized message only after its whole body has arrived
         if content.body_size > self.message_size_max {
             let refusal = Refusal::MessageTooLarge {
                 size: content.body_size,

@@ -1,4 +1,4 @@
-//! A SASL response and what `auth` says about it, as the handshake's own words.
+//! Passes a SASL response to `auth` and converts the outcome into a handshake result.
 
 use auth::{AuthOutcome, AuthRefusal};
 use broker_core::{Refusal, UserName};
@@ -9,8 +9,8 @@ use crate::context::{Context, Endpoint};
 use crate::protocol_error::MethodId;
 use crate::reply::Close;
 
-/// Decides a login. Clients hear of a refusal only if they announced that they can bear it, and
-/// never the reason.
+/// Authenticates a client. A refusal is reported only to clients with the capability
+/// `authentication_failure_close`, and never includes the reason.
 // rabbitmq: authentication_failure_close
 pub(super) fn login(
     context: &Context,

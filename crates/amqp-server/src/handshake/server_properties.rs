@@ -1,4 +1,4 @@
-//! connection.start: who we are and what we can.
+//! Builds `connection.start`, which carries the server's identity and capabilities.
 
 use amqp::protocol::{AMQPClass, connection};
 use amqp::protocol_types::LongString;
@@ -6,7 +6,7 @@ use amqp::{Table, Value, encode_method_with_table};
 
 use crate::options::ServerIdentity;
 
-/// What RabbitMQ announces, and so do we: clients look for these before they use them.
+/// The same capabilities that RabbitMQ advertises. Clients check them before they use a feature.
 const CAPABILITIES: [&str; 9] = [
     "publisher_confirms",
     "exchange_exchange_bindings",
@@ -19,7 +19,7 @@ const CAPABILITIES: [&str; 9] = [
     "direct_reply_to",
 ];
 
-/// The whole frame of connection.start. `mechanisms` are separated by blanks.
+/// Returns the encoded `connection.start` frame. `mechanisms` is a space-separated list.
 pub(super) fn start(identity: &ServerIdentity, mechanisms: &str) -> Vec<u8> {
     let start = connection::Start {
         version_major: 0,
@@ -34,7 +34,7 @@ pub(super) fn start(identity: &ServerIdentity, mechanisms: &str) -> Vec<u8> {
     frame
 }
 
-/// Sorted by key, as RabbitMQ sends them.
+/// Returns the server properties sorted by key, as RabbitMQ sends them.
 fn server_properties(identity: &ServerIdentity) -> Table {
     let mut capabilities = Table::new();
     for capability in CAPABILITIES {

@@ -1,4 +1,4 @@
-//! Both directions of a socket while the handshake owns them: one method in, one method out.
+//! Reads and writes one method at a time on a socket during the handshake.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use super::HandshakeFault;
 use crate::read_buffer::Input;
 
-/// A socket before its connection is open.
+/// Both halves of a socket and its read buffer, until the handshake is complete.
 pub(super) struct Wire<R, W> {
     pub(super) reader: R,
     pub(super) writer: W,
@@ -27,7 +27,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
         }
     }
 
-    /// The first eight octets.
+    /// Reads the eight-byte protocol header.
     pub(super) async fn protocol_header(&mut self) -> Result<ProtocolHeader, HandshakeFault> {
         loop {
             if let Some(header) = ProtocolHeader::parse(self.input.bytes()) {
@@ -38,7 +38,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
         }
     }
 
-    /// The next method on channel 0 and its table. Heartbeats are passed over.
+    /// Reads the next method on channel 0 and its table. Skips heartbeats.
     pub(super) async fn method(
         &mut self,
     ) -> Result<(connection::AMQPMethod, Table), HandshakeFault> {
@@ -69,18 +69,16 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
         }
     }
 
-    /// Sends a method.
     pub(super) async fn say(&mut self, method: &AMQPClass) -> io::Result<()> {
         self.send(&super::frame(method)).await
     }
 
-    /// Sends bytes.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.writer.write_all(bytes).await?;
         self.writer.flush().await
     }
 
-    /// Ends our side of the stream.
+    /// Shuts down the write side of the socket.
     pub(super) async fn end(&mut self) {
         let _ = self.writer.shutdown().await;
     }
@@ -99,7 +97,8 @@ fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), 
     ))
 }
 
-/// The log text for a method that cannot be decoded. It names the nesting limit if that is the cause.
+/// Returns the log text for a method that cannot be decoded. It names the nesting limit if that is
+/// the cause.
 fn describe(fault: MethodFault, payload: &[u8]) -> String {
     let explanation = fault.explanation(0, payload);
     match fault {

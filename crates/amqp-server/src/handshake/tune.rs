@@ -1,11 +1,11 @@
-//! The terms of a connection: what is offered, what may be answered, what is settled.
+//! Negotiates `channel_max`, `frame_max` and the heartbeat with `connection.tune` and `tune-ok`.
 
 use amqp::protocol::{AMQPClass, connection};
 
 use crate::options::{AmqpServerOptions, FRAME_SIZE_MIN};
 use crate::protocol_error::TuneFault;
 
-/// What connection.tune says.
+/// The values that the server proposes in `connection.tune`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Offer {
     channel_max: u16,
@@ -13,14 +13,14 @@ pub(super) struct Offer {
     heartbeat_s: u16,
 }
 
-/// The settled terms.
+/// The negotiated values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tuned {
-    /// Channels open at once; at least 1.
+    /// The limit on open channels, at least 1.
     pub(crate) channel_max: u16,
-    /// Bytes of a frame, envelope included.
+    /// The frame size limit in bytes, including the envelope.
     pub(crate) frame_max: u32,
-    /// Seconds; 0 for none.
+    /// The heartbeat interval in seconds. 0 disables heartbeats.
     pub(crate) heartbeat_s: u16,
 }
 
@@ -41,7 +41,8 @@ impl Offer {
         }))
     }
 
-    /// Judges tune-ok. The heartbeat is taken as sent, be it larger than offered.
+    /// Validates `tune-ok` against the offer. The client's heartbeat is accepted even if it is
+    /// larger than the one offered.
     // rabbitmq: validate_negotiated_integer_value
     pub(super) fn settle(&self, answer: &connection::TuneOk) -> Result<Tuned, TuneFault> {
         within(

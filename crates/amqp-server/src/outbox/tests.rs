@@ -1,4 +1,4 @@
-//! What is pushed comes out in order, whole and bounded.
+//! Tests that the outbox emits complete frames in order and enforces its limits.
 
 use amqp::{Frame, FrameDecoder, FrameKind, Method};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ fn outbox() -> FrameOutbox {
     FrameOutbox::new(131_072)
 }
 
-/// Everything that waits, as the writer would send it.
+/// Drains the outbox and returns the bytes that the writer task would send.
 fn written(outbox: &FrameOutbox) -> Vec<u8> {
     let mut turn = OutBuffer::default();
     outbox.swap(&mut turn);
@@ -66,7 +66,7 @@ fn small_and_large_deliveries_come_out_whole_and_in_order() {
             deliver(1, &small, &small),
             deliver(2, &large, &large[100..]),
             deliver(3, &small, &small),
-            // A body that its owner does not hold is copied.
+            // A body that is not inside its owner's buffer is copied.
             deliver(4, &small, &alien),
             Outgoing::Ack {
                 delivery_tag: 9,
@@ -185,7 +185,7 @@ async fn an_ended_outbox_is_written_to_its_end() {
 fn deliveries_in_a_row_are_the_bytes_that_each_would_be_by_itself() {
     let owner = Bytes::from(vec![7; 2 * SHARED_BODY_BYTES_MIN]);
     let names = ["one", "another"];
-    // Every fourth differs from the one before it in one thing: a Gray code.
+    // A Gray code makes every fourth delivery differ from its predecessor in exactly one field.
     let item = |number: usize| {
         let bit = |which: usize| ((number / 4) ^ (number / 8)) >> which & 1;
         Outgoing::Deliver {

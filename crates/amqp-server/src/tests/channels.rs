@@ -1,4 +1,4 @@
-//! Opening and closing of channels, from both sides at once if need be.
+//! Tests of opening and closing channels, including closes from both sides at once.
 
 use amqp::protocol::{AMQPClass, channel};
 
@@ -27,8 +27,8 @@ async fn a_closed_channel_hears_nothing_until_close_ok() {
     let world = World::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
-    // All of this was under way when the channel was closed: a declaration, a publish with
-    // its content, half a content.
+    // These frames are in flight when the channel is closed: a declaration, a complete publish and
+    // half of another publish.
     let mut bytes = Vec::new();
     amqp::encode_method(&mut bytes, 1, &look_for_queue("nope"));
     amqp::encode_method(&mut bytes, 1, &look_for_queue("neither"));
@@ -140,7 +140,7 @@ async fn a_client_pauses_and_resumes_its_deliveries() {
         assert_eq!(client.listen().await, Said::Method(1, flow_ok));
         if !active {
             client.publish(2, "q", b"held").await;
-            // The answer tells that the publish was handled; no delivery came before it.
+            // The reply shows that the publish was handled, and no delivery precedes it.
             client.declare(2, "other").await;
         }
     }

@@ -1,4 +1,4 @@
-//! A client that says what a test wants it to say, right or wrong.
+//! A test client that can send any bytes, valid or not.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use amqp::{
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-/// A test that waits longer than this for a byte hangs.
+/// A test that waits longer than this for a byte is considered hung.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Something that the server said, contents put together.
+/// What the client received from the server, with message contents assembled.
 #[derive(Debug, PartialEq)]
 pub(super) enum Said {
     Method(u16, AMQPClass),
@@ -51,7 +51,7 @@ pub(super) enum Said {
     End,
 }
 
-/// A close as the server said it.
+/// A `connection.close` or `channel.close` that the server sent.
 #[derive(Debug, PartialEq)]
 pub(super) struct Closed {
     pub(super) channel: u16,
@@ -77,35 +77,35 @@ impl Client {
         }
     }
 
-    /// Sends bytes. The server may have gone; that is for the test to find out by listening.
+    /// Sends bytes. It does not panic if the server has disconnected: the test detects that by
+    /// reading.
     pub(super) async fn send(&mut self, bytes: &[u8]) {
         self.cut |= self.stream.write_all(bytes).await.is_err();
     }
 
-    /// Whether something could not be sent.
+    /// Returns whether a write has failed.
     pub(super) fn is_cut(&self) -> bool {
         self.cut
     }
 
-    /// Ends our side of the stream.
+    /// Shuts down the client's write side.
     pub(super) async fn end(&mut self) {
         self.stream.shutdown().await.expect("a pipe ends");
     }
 
-    /// Sends a method.
     pub(super) async fn say(&mut self, channel: u16, method: AMQPClass) {
         let mut bytes = Vec::new();
         encode_method(&mut bytes, channel, &method);
         self.send(&bytes).await;
     }
 
-    /// Sends basic.publish to the default exchange.
+    /// Sends `basic.publish` to the default exchange.
     pub(super) async fn publish(&mut self, channel: u16, queue: &str, body: &[u8]) {
         let bytes = self.publish_bytes(channel, queue, false, body);
         self.send(&bytes).await;
     }
 
-    /// The frames of basic.publish to the default exchange.
+    /// Returns the frames of a publish to the default exchange.
     pub(super) fn publish_bytes(
         &self,
         channel: u16,
@@ -128,7 +128,7 @@ impl Client {
         bytes
     }
 
-    /// Some bytes of the stream; none at its end.
+    /// Reads `count` bytes, or fewer if the stream ends.
     pub(super) async fn bytes(&mut self, count: usize) -> Vec<u8> {
         while self.input.len() < count && self.fill().await {}
         let count = count.min(self.input.len());
@@ -176,7 +176,7 @@ impl Client {
         body
     }
 
-    /// The next thing the server says.
+    /// Receives the next method, message or heartbeat, or the end of the stream.
     pub(super) async fn listen(&mut self) -> Said {
         let Some((kind, channel, payload)) = self.frame().await else {
             return Said::End;
@@ -220,7 +220,7 @@ impl Client {
         }
     }
 
-    /// The next method on this channel.
+    /// Receives a method, which must be on this channel.
     pub(super) async fn method(&mut self, channel: u16) -> AMQPClass {
         match self.listen().await {
             Said::Method(on, method) if on == channel => method,
@@ -228,7 +228,7 @@ impl Client {
         }
     }
 
-    /// The next thing, which must be a close.
+    /// Receives a method, which must be a close.
     pub(super) async fn closed(&mut self) -> Closed {
         match self.listen().await {
             Said::Method(channel, AMQPClass::Connection(connection::AMQPMethod::Close(close))) => {
@@ -251,7 +251,7 @@ impl Client {
         }
     }
 
-    /// The handshake with everything as offered.
+    /// Performs the handshake and accepts the server's offer unchanged.
     pub(super) async fn handshake(&mut self) {
         let tune = self
             .log_in("PLAIN", b"\0guest\0guest", &capabilities())
@@ -266,7 +266,7 @@ impl Client {
         ));
     }
 
-    /// Header and login; answers connection.tune.
+    /// Sends the protocol header and the login, and returns the server's `connection.tune`.
     pub(super) async fn log_in(
         &mut self,
         mechanism: &str,
@@ -280,7 +280,7 @@ impl Client {
         }
     }
 
-    /// Header and login.
+    /// Sends the protocol header and the login.
     pub(super) async fn start_ok(&mut self, mechanism: &str, response: &[u8], properties: &Table) {
         self.send(&amqp::PROTOCOL_HEADER).await;
         let start = self.method(0).await;
@@ -331,7 +331,7 @@ impl Client {
         ));
     }
 
-    /// Declares a transient queue and waits for the answer.
+    /// Declares a transient queue and waits for the reply.
     pub(super) async fn declare(&mut self, channel: u16, queue: &str) {
         self.say(channel, declare_queue(queue)).await;
         match self.method(channel).await {
@@ -342,7 +342,7 @@ impl Client {
         }
     }
 
-    /// Starts a consumer and waits for the answer.
+    /// Starts a consumer and waits for the reply.
     pub(super) async fn consume(&mut self, channel: u16, queue: &str, tag: &str) {
         self.say(channel, consume(queue, tag)).await;
         match self.method(channel).await {
@@ -353,7 +353,7 @@ impl Client {
         }
     }
 
-    /// Asks for a message and answers what comes.
+    /// Sends `basic.get` and returns the reply.
     pub(super) async fn get(&mut self, channel: u16, queue: &str) -> Said {
         let get = basic::Get {
             queue: queue.into(),
@@ -364,7 +364,7 @@ impl Client {
         self.listen().await
     }
 
-    /// Closes the connection in good order.
+    /// Closes the connection with the normal close handshake.
     pub(super) async fn close(&mut self) {
         self.say(0, connection_close()).await;
         assert_eq!(self.listen().await, Said::Method(0, connection_close_ok()));
@@ -373,7 +373,7 @@ impl Client {
     }
 }
 
-/// Client-properties with every capability that counts.
+/// Returns client properties with every capability that the server evaluates.
 pub(super) fn capabilities() -> Table {
     let mut capabilities = Table::new();
     for name in [
@@ -430,7 +430,7 @@ pub(super) fn declare_queue(queue: &str) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::Declare(declare))
 }
 
-/// A declaration that is refused when the queue does not exist.
+/// Returns a passive `queue.declare`, which is refused if the queue does not exist.
 pub(super) fn look_for_queue(queue: &str) -> AMQPClass {
     let declare = queue::Declare {
         queue: short(queue),
@@ -454,7 +454,7 @@ pub(super) fn short(text: &str) -> ShortString {
     ShortString::from(text)
 }
 
-/// A frame of any kind, right or wrong.
+/// Encodes a frame with any type and payload, valid or not.
 pub(super) fn frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
     let mut bytes = vec![kind];
     bytes.extend_from_slice(&channel.to_be_bytes());

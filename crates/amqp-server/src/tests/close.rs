@@ -1,4 +1,4 @@
-//! How connections end: by the client, by us, by both, by the node.
+//! Tests of connections that are closed by the client, by the server, by both, or by a shutdown.
 
 use amqp::protocol::{AMQPClass, queue};
 use broker_core::Refusal;

@@ -1,4 +1,4 @@
-//! From the first byte to open-ok, and all the ways not to get there.
+//! Tests of successful and failing handshakes.
 
 use amqp::protocol::{AMQPClass, connection};
 use amqp::{PROTOCOL_HEADER, Table, Value};
@@ -6,7 +6,7 @@ use amqp::{PROTOCOL_HEADER, Table, Value};
 use super::client::{Closed, Said, capabilities, channel_open, connection_close, frame};
 use super::*;
 
-/// The client hears nothing more.
+/// Asserts that the stream ends without another frame.
 async fn ends_silently(client: &mut Client) {
     assert_eq!(client.listen().await, Said::End);
 }
@@ -142,7 +142,7 @@ async fn terms_outside_of_the_offer_are_named() {
             .log_in("PLAIN", b"\0guest\0guest", &capabilities())
             .await;
         client.tune_ok(channel_max, frame_max, 0).await;
-        // Most clients send this in the same breath.
+        // Most clients send this without waiting.
         client.open_vhost("/").await;
         let text = format!("NOT_ALLOWED - negotiated {text}");
         assert_eq!(
@@ -273,7 +273,7 @@ async fn a_peer_that_says_nothing_is_dropped_in_time() {
     let (mut half, _) = world.connect();
     half.send(&PROTOCOL_HEADER).await;
     half.method(0).await;
-    // From here on only the clock moves.
+    // Pause the clock, so that it skips ahead to the timeout.
     tokio::time::pause();
     ends_silently(&mut silent).await;
     ends_silently(&mut half).await;

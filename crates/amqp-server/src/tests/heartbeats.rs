@@ -1,4 +1,4 @@
-//! Signs of life, both ways, on a clock that only tests move.
+//! Tests of heartbeats in both directions, on a paused clock.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::client::{Said, capabilities, frame};
 use super::*;
 
-/// An open connection with this heartbeat, on a paused clock.
+/// Opens a connection with this heartbeat interval, then pauses the clock.
 async fn open_with(world: &World, heartbeat_s: u16) -> (Client, JoinHandle<()>) {
     let (mut client, served) = world.connect();
     client
@@ -61,7 +61,7 @@ async fn a_silent_client_is_dropped_after_two_intervals() {
 async fn any_bytes_keep_a_connection() {
     let world = World::new().await;
     let (mut client, served) = open_with(&world, 1).await;
-    // Less than a frame each time, so nothing but the bytes themselves can count.
+    // The frame is never completed, so only the individual bytes can keep the connection alive.
     let declare = frame(1, 0, &[0, 10, 0, 70, 0, 0, 0, 0, 0]);
     for octet in &declare[..declare.len() - 1] {
         tokio::time::sleep(Duration::from_millis(900)).await;

@@ -1,4 +1,4 @@
-//! Messages in and out: contents in every shape, answers in their order.
+//! Tests of publishing and receiving messages of different sizes, and of the order of replies.
 
 use amqp::protocol::{AMQPClass, access, basic, confirm, connection, queue};
 use amqp::protocol_types::LongString;
@@ -18,7 +18,7 @@ async fn bodies_of_every_size_come_back_whole() {
     let world = World::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
-    // Around the frame size, the shared size and the read size.
+    // Sizes around the frame size, the threshold for referenced bodies and the read size.
     for size in [
         0, 1, 8191, 8192, 131_063, 131_064, 131_065, 300_000, 1_000_000,
     ] {
@@ -73,7 +73,7 @@ async fn a_body_over_the_limit_is_refused_only_when_it_has_come() {
     .await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
-    // basic.publish and a header that announces 1001 bytes, then the body in two frames.
+    // `basic.publish` and a header that declares 1001 bytes, then the body in two frames.
     client
         .send(&frame(1, 1, b"\0\x3c\0\x28\0\0\0\x01q\0"))
         .await;

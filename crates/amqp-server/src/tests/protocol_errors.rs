@@ -1,4 +1,5 @@
-//! Frames, methods and contents that are wrong: the right close, and nothing else is harmed.
+//! Tests that invalid frames, methods and contents cause the correct close and affect no other
+//! connection.
 
 use amqp::protocol::{AMQPClass, basic, confirm, connection, tx};
 
@@ -13,10 +14,10 @@ fn method_bytes(channel: u16, method: &AMQPClass) -> Vec<u8> {
     bytes
 }
 
-/// Payload of basic.publish to exchange `x` with key `k`.
+/// The payload of `basic.publish` to exchange `x` with routing key `k`.
 const PUBLISH: &[u8] = b"\0\x3c\0\x28\0\0\x01x\x01k\0";
 
-/// basic.publish on channel 1, followed by these frames.
+/// Returns `basic.publish` on channel 1, followed by these frames.
 fn publish_then(frames: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = frame(1, 1, PUBLISH);
     bytes.extend(frames.concat());
@@ -30,7 +31,7 @@ fn header(class: u8, weight: u8, size: u64, properties: &[u8]) -> Vec<u8> {
     frame(2, 1, &payload)
 }
 
-/// Sends bytes on a connection with channel 1 open; answers the close of the connection.
+/// Sends bytes on a connection with channel 1 open, and returns the resulting `connection.close`.
 async fn close_after(world: &World, bytes: &[u8]) -> Closed {
     let mut client = world.open_channel().await;
     client.send(bytes).await;
@@ -41,7 +42,7 @@ async fn close_after(world: &World, bytes: &[u8]) -> Closed {
     closed
 }
 
-/// What it is, the bytes, and the close they draw: code, text, class and method.
+/// A description, the bytes to send, and the expected close: code, text, and class and method id.
 type Case = (&'static str, Vec<u8>, u16, &'static str, (u16, u16));
 
 async fn check(cases: &[Case]) {
@@ -56,7 +57,7 @@ async fn check(cases: &[Case]) {
         };
         assert_eq!(closed, expected, "{what}");
     }
-    // Nothing of this has harmed anybody else.
+    // The broker still serves other connections.
     let mut client = world.open_channel().await;
     client.declare(1, "still-served").await;
     client.close().await;
@@ -443,7 +444,7 @@ async fn garbage_ends_only_its_own_connection() {
             garbage.extend_from_slice(&random.to_le_bytes());
         }
         if round % 2 == 0 {
-            // A good envelope round nonsense reaches deeper.
+            // Garbage inside a valid frame gets past the frame decoder.
             garbage = frame(
                 1,
                 1,

@@ -1,5 +1,5 @@
-//! What clients say by chance: no connection panics, every answer is well formed, every
-//! connection comes to its end, and nobody else notices.
+//! Tests with random input: no connection panics, every reply is well formed, every connection
+//! ends, and other connections are unaffected.
 
 #[path = "../../fuzz/script.rs"]
 mod script;
@@ -14,20 +14,20 @@ use tokio::runtime::Runtime;
 use super::World;
 use super::client::{Said, connection_close};
 
-/// Says it all on an open connection, listens until the connection is closed, and answers how
-/// much the server said.
+/// Sends a script on an open connection and reads until the connection closes. Returns the number
+/// of replies.
 async fn say(world: &World, data: &[u8]) -> usize {
     let (mut client, served) = world.connect();
     client.handshake().await;
     client.send(&script::octets(data)).await;
     client.say(0, connection_close()).await;
-    // Completes any frame that was begun, and completes it wrong.
+    // Complete any unfinished frame, with an invalid end byte.
     client.send(&vec![0; client.frame_max as usize + 8]).await;
-    // Listening checks that all answers are frames, methods and whole contents.
+    // `receive` checks that all replies are valid frames, valid methods and complete contents.
     let mut count = 0;
     loop {
         match client.listen().await {
-            // Behind its close-ok the server waits for the client to go.
+            // After its `close-ok`, the server waits for the client to disconnect.
             Said::End
             | Said::Method(
                 0,
@@ -41,7 +41,7 @@ async fn say(world: &World, data: &[u8]) -> usize {
     count
 }
 
-/// Somebody else is served as if nothing had happened.
+/// Asserts that another client is served normally.
 async fn look_after(world: &World) {
     let mut bystander = world.open_channel().await;
     bystander.declare(1, "bystander").await;
@@ -81,6 +81,6 @@ fn the_committed_scripts_are_answered_and_harm_nobody() {
     }
     runtime.block_on(look_after(&world));
     assert!(n_scripts >= 8, "{n_scripts} scripts");
-    // Scripts that are refused at their first frame would find nothing.
+    // Scripts that are refused at their first frame would test nothing.
     assert!(n_answers >= 4 * n_scripts, "{n_answers} answers");
 }

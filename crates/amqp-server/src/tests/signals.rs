@@ -1,4 +1,4 @@
-//! What the broker wants of a connection, and clients that do not listen.
+//! Tests of broker signals, of clients that do not read, and of publish rate limits.
 
 use amqp::protocol::{AMQPClass, channel, connection};
 use amqp::{FrameDecoder, Method, Table, Value};
@@ -64,7 +64,7 @@ impl Bare {
         outcome
     }
 
-    /// The methods that were said since the last time.
+    /// Returns the methods that the server has sent since the last call.
     fn said(&self) -> Vec<AMQPClass> {
         let mut turn = OutBuffer::default();
         self.outbox.swap(&mut turn);
@@ -142,7 +142,7 @@ async fn one_flow_ok_is_taken_for_a_flow_of_ours() {
         .expect("goes on");
     let flow = channel::AMQPMethod::Flow(channel::Flow { active: false });
     assert_eq!(bare.said(), [AMQPClass::Channel(flow)]);
-    // Some clients answer with the opposite.
+    // Some clients reply with the opposite flag.
     let flow_ok = frame(1, 1, &[0, 20, 0, 21, 1]);
     bare.hear(&flow_ok).await.expect("the answer");
     let end = bare.hear(&flow_ok).await.expect_err("an answer to nothing");
@@ -211,7 +211,7 @@ async fn a_late_close_of_a_channel_that_is_gone_is_forgotten() {
     assert_eq!(bare.said().len(), 1, "channel.close");
 }
 
-/// basic.publish, mandatory, to a queue that does not exist: comes back as a return.
+/// Returns a mandatory publish to a queue that does not exist, which causes a `basic.return`.
 fn unroutable(client: &Client) -> Vec<u8> {
     client.publish_bytes(1, "nowhere", true, &vec![5; 100_000])
 }
@@ -220,10 +220,10 @@ fn unroutable(client: &Client) -> Vec<u8> {
 async fn a_client_that_reads_late_gets_everything() {
     let world = World::new().await;
     let mut client = world.open_channel().await;
-    // More than what stops the reading, so that reading must stop and go on.
+    // Enough returns to fill the outbox, so that the server must stop reading.
     const COUNT: usize = 900;
     let publish = unroutable(&client);
-    // The clock moves when nothing else does: when the pipe is full and nobody reads.
+    // The paused clock advances only when all tasks are idle: the pipe is full and nobody reads.
     tokio::time::pause();
     let mut sent = 0;
     while sent < COUNT {
@@ -234,7 +234,7 @@ async fn a_client_that_reads_late_gets_everything() {
         }
     }
     assert!(sent > 400 && sent < COUNT, "reading stops: {sent} sent");
-    // The last publish is cut somewhere; those before come back.
+    // The last publish is incomplete. All earlier ones are returned.
     for _ in 0..sent {
         let said = client.listen().await;
         assert!(matches!(said, Said::Return { .. }), "{said:?}");
@@ -253,7 +253,7 @@ async fn a_client_that_never_reads_is_dropped() {
             client.send(&publish).await;
         }
     });
-    // The clock moves when nothing else does: when the pipe is full and nobody reads.
+    // The paused clock advances only when all tasks are idle: the pipe is full and nobody reads.
     tokio::time::pause();
     served.await.expect("the task ends by itself");
     publishing
@@ -273,7 +273,8 @@ async fn a_client_that_publishes_faster_than_it_may_waits_and_stays() {
     broker.apply(&change).await.expect("a limit");
     let mut client = world.open_channel().await;
     let publish = client.publish_bytes(1, "nowhere", true, b"x");
-    // One is free, the second makes the third wait, though all came at once.
+    // The first publish is within the limit, and the second makes the third wait, although all
+    // three arrive in one read.
     client.send(&publish.repeat(3)).await;
     for _ in 0..2 {
         let said = client.listen().await;
