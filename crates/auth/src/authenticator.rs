@@ -1,4 +1,5 @@
-//! From a claim to a user: mechanisms on offer, passwords, and who may come from where.
+//! Authenticates logins: chooses the SASL mechanisms to offer, verifies passwords and certificate
+//! names, and restricts loopback users to local connections.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,10 +9,10 @@ use arc_swap::ArcSwap;
 use crate::mechanism::{Claim, Malformed, Mechanism};
 use crate::password::{HashedPassword, HashingAlgorithm, UnknownAlgorithm, UnreadableHash};
 
-/// Where users are stored. Asked once for each login; the answer is a copy, so that no lock is
-/// held while a password is hashed.
+/// The store of users. It is queried on each login and returns a copy, so that no lock is held
+/// while a password is hashed.
 pub trait UserDirectory: Send + Sync {
-    /// The user of this name, if there is one.
+    /// Returns the user with this name, if there is one.
     fn user(&self, name: &str) -> Option<UserRecord>;
 }
 
@@ -20,26 +21,26 @@ pub trait UserDirectory: Send + Sync {
 pub struct UserRecord {
     /// The stored form of a [`HashedPassword`]; empty for a user that cannot log in by password.
     pub password_hash: Box<str>,
-    /// RabbitMQ's name of the hash.
+    /// RabbitMQ's name of the hashing algorithm.
     pub hashing_algorithm: Box<str>,
-    /// What the user may do over HTTP, as names.
+    /// The user's tags, which control access to the HTTP API.
     pub tags: Vec<Box<str>>,
 }
 
-/// What the operator decides about logins.
+/// The operator's authentication settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AuthPolicy {
-    /// Mechanisms on offer.
+    /// The enabled SASL mechanisms.
     pub mechanisms: Vec<Mechanism>,
-    /// Names of users that may come from this machine only.
+    /// The users that may connect only from a loopback address.
     pub loopback_users: Vec<String>,
-    /// Name and password that ANONYMOUS logs in with; `None` takes it off the offer. The password
-    /// is checked like any other, so changing the user's password ends anonymous logins.
+    /// The user name and password that ANONYMOUS logs in with. `None` disables the mechanism. The
+    /// password is verified like any other, so changing the user's password ends anonymous logins.
     pub anonymous: Option<(String, String)>,
 }
 
 impl Default for AuthPolicy {
-    /// RabbitMQ's defaults.
+    /// Returns RabbitMQ's defaults.
     fn default() -> Self {
         let guest = || "guest".to_owned();
         Self {
@@ -60,69 +61,69 @@ impl std::fmt::Debug for AuthPolicy {
     }
 }
 
-/// The end of an attempt to log in.
+/// The result of a login attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthOutcome {
-    /// It is this user.
+    /// The login succeeded.
     Authenticated {
-        /// The name.
+        /// The user name.
         user: String,
-        /// What the user may do over HTTP, as names.
+        /// The user's tags, which control access to the HTTP API.
         tags: Vec<Box<str>>,
     },
-    /// It is not.
+    /// The login failed.
     Refused(AuthRefusal),
 }
 
-/// Why not. For the log; clients are told no more than that they were refused.
+/// Why a login failed. The reason is only logged: clients learn only that they were refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthRefusal {
-    /// The mechanism does not exist or is not on offer.
+    /// The mechanism does not exist or is not enabled.
     #[error("authentication mechanism {mechanism:?} is not enabled")]
     MechanismNotOffered {
-        /// Its name as the client gave it.
+        /// The mechanism name that the client sent.
         mechanism: String,
     },
-    /// EXTERNAL without a certificate that holds a name.
+    /// The client chose EXTERNAL but presented no certificate with a usable name.
     #[error("the client did not present a certificate with the name that `tls.login_from` selects")]
     NoCertificateName,
-    /// The response does not have the mechanism's form.
+    /// The SASL response is not in the mechanism's format.
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// There is no such user.
     #[error("user {user:?} does not exist")]
     UnknownUser {
-        /// The name; octets that are no UTF-8 are replaced.
+        /// The user name, with invalid UTF-8 replaced.
         user: String,
     },
     /// The password is wrong, or empty.
     #[error("wrong password for user {user:?}")]
     WrongPassword {
-        /// The name.
+        /// The user name.
         user: String,
     },
     /// The user has no password.
     #[error("user {user:?} has no password and cannot log in with one")]
     NoPasswordLogin {
-        /// The name.
+        /// The user name.
         user: String,
     },
-    /// The user may come from this machine only.
+    /// The user may connect only from a loopback address.
     #[error(
         "user {user:?} can only connect via localhost (a loopback address), but connected from {peer}"
     )]
     LoopbackOnly {
-        /// The name.
+        /// The user name.
         user: String,
-        /// Where the client is.
+        /// The client's address.
         peer: IpAddr,
     },
-    /// The stored hash is damaged: our fault, not the client's.
+    /// The stored password hash is invalid. This is a problem of the broker, not of the client.
     #[error("user {user:?} cannot log in: {hash}")]
     DamagedHash {
-        /// The name.
+        /// The user name.
         user: String,
-        /// What is wrong with it.
+        /// What is wrong with the hash.
         hash: DamagedHash,
     },
 }
@@ -130,29 +131,29 @@ pub enum AuthRefusal {
 /// What is wrong with a stored hash.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DamagedHash {
-    /// The algorithm.
+    /// The hashing algorithm is unknown.
     #[error(transparent)]
     Algorithm(#[from] UnknownAlgorithm),
-    /// The hash itself.
+    /// The hash cannot be decoded.
     #[error(transparent)]
     Hash(#[from] UnreadableHash),
 }
 
 impl AuthRefusal {
-    /// Whether the client may be told that it was refused (403). Of the others, faults of form,
-    /// a client is told nothing.
+    /// Returns whether the refusal may be reported to the client with 403 `ACCESS_REFUSED`. The
+    /// other refusals are protocol errors, and the client gets no reply to them.
     // rabbitmq: access_control
     pub const fn is_access_refused(&self) -> bool {
         !matches!(self, Self::MechanismNotOffered { .. } | Self::Malformed(_))
     }
 }
 
-/// Where a client comes from, and whom its certificate names.
+/// The address of a client that logs in, and the name in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// Its address.
+    /// The client's address.
     pub address: IpAddr,
-    /// The name in its TLS certificate, if it showed one.
+    /// The name in the client's TLS certificate, if it presented one.
     pub certificate_name: Option<String>,
     /// An older form of that name. It is used if no user has `certificate_name`.
     pub legacy_certificate_name: Option<String>,
@@ -168,17 +169,18 @@ impl From<IpAddr> for Client {
     }
 }
 
-/// Decides logins. Cheap to clone; clones share one policy.
+/// Authenticates logins. It is cheap to clone, and clones share one policy.
 #[derive(Clone)]
 pub struct Authenticator {
     policy: Arc<ArcSwap<AuthPolicy>>,
     directory: Arc<dyn UserDirectory>,
-    /// Hashed when there is no user to hash for, so that the time does not tell who exists.
+    /// A dummy hash that is checked when there is no stored hash, so that the response time does
+    /// not reveal which users exist.
     decoy: HashedPassword,
 }
 
 impl Authenticator {
-    /// An authenticator over a directory.
+    /// Creates an authenticator that looks users up in `directory`.
     pub fn new(policy: AuthPolicy, directory: Arc<dyn UserDirectory>) -> Self {
         let decoy = HashedPassword::new(HashingAlgorithm::Sha256, b"");
         Self {
@@ -188,13 +190,13 @@ impl Authenticator {
         }
     }
 
-    /// Decides by another policy from now on.
+    /// Replaces the policy for all later logins.
     pub fn set_policy(&self, policy: AuthPolicy) {
         self.policy.store(Arc::new(settled(policy)));
     }
 
-    /// Names on offer to a client, in the order of [`Mechanism::ALL`]. EXTERNAL is on offer to
-    /// those only that showed a certificate.
+    /// Returns the mechanisms to offer to a client, in the order of [`Mechanism::ALL`]. EXTERNAL is
+    /// offered only to clients that presented a certificate.
     // rabbitmq: auth_mechanism_ssl, should_offer
     pub fn mechanism_names(&self, has_certificate: bool) -> Vec<&'static str> {
         let policy = self.policy.load();
@@ -205,12 +207,12 @@ impl Authenticator {
             .collect()
     }
 
-    /// Names on offer as connection.start carries them, with a space between.
+    /// Returns the offered mechanisms separated by spaces, as `connection.start` carries them.
     pub fn offer(&self, has_certificate: bool) -> String {
         self.mechanism_names(has_certificate).join(" ")
     }
 
-    /// Decides a SASL login.
+    /// Authenticates a SASL response.
     pub fn authenticate(
         &self,
         mechanism: &str,
@@ -221,7 +223,7 @@ impl Authenticator {
             .unwrap_or_else(AuthOutcome::Refused)
     }
 
-    /// Decides a login with a name and a password, as HTTP brings them.
+    /// Authenticates a user name and password, such as those of an HTTP request.
     pub fn check_password(&self, user: &str, password: &[u8], peer: IpAddr) -> AuthOutcome {
         self.log_in(user.as_bytes(), password, peer)
             .unwrap_or_else(AuthOutcome::Refused)
@@ -257,7 +259,7 @@ impl Authenticator {
         }
     }
 
-    /// Lets a user in whose name was proven otherwise than by a password.
+    /// Logs in a user whose identity was proven without a password.
     fn admit(&self, user: &str, peer: IpAddr) -> Result<AuthOutcome, AuthRefusal> {
         let user = user.to_owned();
         let Some(record) = self.directory.user(&user) else {
@@ -294,7 +296,8 @@ impl Authenticator {
             return Err(AuthRefusal::UnknownUser { user });
         };
         self.check(&user, &record, password)?;
-        // After the password, so that only who knows it learns of the rule from the log's reader.
+        // Checked after the password, so the log reveals the loopback restriction only for attempts
+        // with the correct password.
         self.check_place(&user, peer)?;
         Ok(AuthOutcome::Authenticated {
             user,
@@ -318,7 +321,7 @@ impl Authenticator {
     }
 }
 
-/// What is on offer, sorted, and without what cannot be done.
+/// Sorts and deduplicates the mechanisms, and removes ANONYMOUS if it has no credentials.
 fn settled(mut policy: AuthPolicy) -> AuthPolicy {
     if policy.anonymous.is_none() {
         policy
@@ -335,7 +338,7 @@ fn stored(record: &UserRecord) -> Result<HashedPassword, DamagedHash> {
     Ok(HashedPassword::read(algorithm, &record.password_hash)?)
 }
 
-/// An IPv4 client of a socket for both families has an IPv6 address with the IPv4 one inside.
+/// Also recognizes IPv4-mapped IPv6 addresses, which IPv4 clients have on a dual-stack socket.
 fn is_loopback(peer: IpAddr) -> bool {
     peer.to_canonical().is_loopback()
 }

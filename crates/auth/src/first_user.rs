@@ -1,29 +1,31 @@
 //! The administrator and the virtual host that an empty broker starts with.
 //!
-//! The values come from the settings; the environment variables that container images of
-//! RabbitMQ made customary win over them.
+//! The values come from the settings. The environment variables of RabbitMQ's container images
+//! override them.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
-/// Files that hold a secret are short; a larger one is a mistake.
+/// The size limit for a file named by a `_FILE` variable. Secrets are short, so a larger file is a
+/// mistake.
 pub const FIRST_USER_FILE_BYTES_MAX: u64 = 64 << 10;
 
 const USER: &str = "RABBITMQ_DEFAULT_USER";
 const PASSWORD: &str = "RABBITMQ_DEFAULT_PASS";
 const VHOST: &str = "RABBITMQ_DEFAULT_VHOST";
 
-/// Whom and what to create when there is no user yet.
+/// The user and virtual host to create when there is no user yet.
 #[derive(Clone, PartialEq, Eq)]
 pub struct FirstUser {
     /// The administrator's name.
     pub user: String,
-    /// Its password.
+    /// The administrator's password.
     pub password: String,
-    /// The virtual host on which it has every permission.
+    /// The virtual host on which the administrator has all permissions.
     pub vhost: String,
-    /// The environment names the user: then it is made even where others are.
+    /// Whether the user name came from the environment. Such a user is created even if other users
+    /// exist.
     pub is_explicit: bool,
 }
 
@@ -36,16 +38,16 @@ impl std::fmt::Debug for FirstUser {
     }
 }
 
-/// An environment variable that cannot be followed.
+/// An environment variable for the first user cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum FirstUserError {
-    /// A variable and its `_FILE` twin are both set.
+    /// A variable and its `_FILE` variant are both set.
     #[error("environment variables {variable} and {variable}_FILE are both set; unset one of them")]
     Twice {
         /// The variable without `_FILE`.
         variable: &'static str,
     },
-    /// The file behind a `_FILE` variable cannot be read as a text.
+    /// The file named by a `_FILE` variable cannot be read as text.
     #[error(
         "environment variable {variable}_FILE: {} cannot be read: {why}; \
          check the path and its permissions", path.display()
@@ -55,10 +57,10 @@ pub enum FirstUserError {
         variable: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         why: std::io::Error,
     },
-    /// The file is empty or far too large for what it should hold.
+    /// The file is empty or larger than [`FIRST_USER_FILE_BYTES_MAX`].
     #[error(
         "environment variable {variable}_FILE: {} is empty or larger than \
          {FIRST_USER_FILE_BYTES_MAX} bytes; it must contain only the value", path.display()
@@ -72,7 +74,7 @@ pub enum FirstUserError {
 }
 
 impl FirstUser {
-    /// Where the name comes from, for the log.
+    /// Returns where the user name came from, for the log.
     pub fn origin(&self) -> &'static str {
         match self.is_explicit {
             true => "environment variable RABBITMQ_DEFAULT_USER",
@@ -80,11 +82,13 @@ impl FirstUser {
         }
     }
 
-    /// Lets `RABBITMQ_DEFAULT_USER`, `_PASS` and `_VHOST`, or the same with `_FILE` behind for a
-    /// file that holds the value, win over `self`. An empty variable counts as unset.
+    /// Overrides the fields with `RABBITMQ_DEFAULT_USER`, `RABBITMQ_DEFAULT_PASS` and
+    /// `RABBITMQ_DEFAULT_VHOST`. With the suffix `_FILE`, each variable names a file that contains
+    /// the value. An empty variable counts as unset.
     ///
     /// # Errors
-    /// [`FirstUserError`] if both of a pair are set, or a file does not hold a value.
+    /// [`FirstUserError`] if a variable and its `_FILE` variant are both set, or a file does not
+    /// contain a value.
     pub fn or_environment(
         self,
         variable: impl Fn(&str) -> Option<String>,

@@ -1,8 +1,11 @@
-//! Who are you: SASL responses and passwords to an authenticated user, or to a reason why not.
+//! Authentication: turns a SASL response or a password into an authenticated user or a refusal.
 //!
-//! This crate knows mechanisms, password hashes and the loopback rule. It must not know frames,
-//! HTTP, or where users are stored: it asks a [`UserDirectory`]. What a user may do once it is
-//! known is decided elsewhere.
+//! The entry point is [`Authenticator`]. It implements the SASL mechanisms, RabbitMQ's password
+//! hashes and the restriction of loopback users, and looks users up through a [`UserDirectory`].
+//! [`LoginThrottle`] slows down password guessing, and [`FirstUser`] describes the initial
+//! administrator.
+//!
+//! Authorization, which decides what an authenticated user may do, is not part of this crate.
 
 mod authenticator;
 mod first_user;

@@ -1,18 +1,19 @@
-//! Slows down who guesses passwords: after a few failures from one address each further answer
-//! waits. Knows no clock: the time is given.
+//! Slows down password guessing: after a few failed logins from one address, the response to each
+//! further failure is delayed. The caller supplies the time.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Failures of one address that are answered at once, until it has been quiet for a while.
+/// The number of failures per address that are not delayed.
 const FREE_FAILURES: u32 = 5;
 
-/// After so long without a failure an address is forgotten.
+/// An address's failures are forgotten after this long without a new one.
 const MEMORY_MS: u64 = 60_000;
 
-/// Addresses that are remembered; the quiet ones are forgotten first, and then nobody new is
-/// remembered: an address of 16 octets and two numbers each, less than a MiB in all.
+/// The most addresses to track. When the table is full, expired entries are removed. If it is still
+/// full, new addresses are not tracked and all their failures are delayed. An entry is an address
+/// and two numbers, so the table stays under 1 MiB.
 const ADDRESSES_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,17 +22,17 @@ struct Failures {
     last_ms: u64,
 }
 
-/// Remembers who failed to log in.
+/// Counts failed logins per client address.
 #[derive(Debug, Default)]
 pub struct FailureBrake {
     by_address: HashMap<IpAddr, Failures>,
 }
 
 impl FailureBrake {
-    /// A login from this address has failed; answers how long its answer shall wait.
+    /// Records a failed login and returns how long to delay the response: zero or `delay`.
     pub fn failed(&mut self, address: IpAddr, now_ms: u64, delay: Duration) -> Duration {
         let address = address.to_canonical();
-        // Who is on this machine has better ways than guessing, and its tools fail by mistake.
+        // A local attacker has better options than guessing, and local tools often fail by mistake.
         if address.is_loopback() {
             return Duration::ZERO;
         }

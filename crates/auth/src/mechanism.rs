@@ -1,37 +1,37 @@
-//! SASL mechanisms as pure functions: a response's bytes to what the client claims to be.
+//! The SASL mechanisms, as pure functions that parse a client's response into [`Credentials`].
 //!
-//! Each mechanism here needs one response and no challenge.
+//! Each supported mechanism needs one response and no challenge.
 
 use amqp::{Table, Value};
 
-/// A way to log in.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
-    /// `ANONYMOUS`: no name, no password.
+    /// `ANONYMOUS`: no user name or password.
     Anonymous,
-    /// `AMQPLAIN`: name and password in a field table, older than SASL's PLAIN.
+    /// `AMQPLAIN`: user name and password in a field table. It predates SASL PLAIN.
     AmqPlain,
-    /// `PLAIN`: name and password behind zero octets.
+    /// `PLAIN`: user name and password, each preceded by a zero byte.
     // rfc 4616
     Plain,
-    /// `EXTERNAL`: the name in the client's TLS certificate, which was checked before.
+    /// `EXTERNAL`: the name in the client's TLS certificate, which the TLS handshake has verified.
     // rfc 4422, appendix A
     External,
 }
 
-/// What a client says about itself; nothing of it is checked.
+/// The identity that a client claims, not yet verified.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Claim {
-    /// A user with a password. Either may be empty, and need not be UTF-8.
+    /// A user name and password. Either may be empty or invalid UTF-8.
     Password {
-        /// The name.
+        /// The user name.
         user: Vec<u8>,
         /// The password.
         password: Vec<u8>,
     },
-    /// Nobody in particular.
+    /// No identity.
     Nobody,
-    /// Whom its certificate names.
+    /// The user named by the client's certificate.
     Certificate,
 }
 
@@ -50,18 +50,18 @@ impl std::fmt::Debug for Claim {
     }
 }
 
-/// A response that does not have the mechanism's form.
+/// A SASL response that is not in the mechanism's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// PLAIN: not a zero octet, a name, a zero octet and a password.
+    /// A PLAIN response is not a zero byte, a user name, a zero byte and a password.
     #[error(
         "malformed PLAIN response: expected a zero byte, the user name, a zero byte and the password"
     )]
     Plain,
-    /// AMQPLAIN: not the entries of a field table.
+    /// An AMQPLAIN response is not the entries of a field table.
     #[error("malformed AMQPLAIN response: expected a field table without its length prefix")]
     NoTable,
-    /// AMQPLAIN: a field is missing or no string.
+    /// An AMQPLAIN response lacks `LOGIN` or `PASSWORD`, or one of them is not a string.
     #[error("malformed AMQPLAIN response: expected the string fields LOGIN and PASSWORD")]
     NoField,
 }
@@ -70,7 +70,7 @@ impl Mechanism {
     /// Every mechanism, in the order in which they are offered.
     pub const ALL: [Self; 4] = [Self::Anonymous, Self::AmqPlain, Self::Plain, Self::External];
 
-    /// The name on the wire.
+    /// Returns the name on the wire.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Anonymous => "ANONYMOUS",
@@ -80,22 +80,22 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of this name, written exactly so.
+    /// Returns the mechanism with exactly this name. The comparison is case-sensitive.
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|mechanism| mechanism.name() == name)
     }
 
-    /// Reads a client's response.
+    /// Parses a client's response.
     ///
     /// # Errors
-    /// [`Malformed`] if it does not have the mechanism's form.
+    /// [`MalformedResponse`] if the response is not in the mechanism's format.
     pub fn read(self, response: &[u8]) -> Result<Claim, Malformed> {
         match self {
-            // rabbitmq: whatever an anonymous client says is not looked at
+            // rabbitmq: ignores the response of ANONYMOUS
             Self::Anonymous => Ok(Claim::Nobody),
-            // rabbitmq: the response of EXTERNAL is not looked at
+            // rabbitmq: ignores the response of EXTERNAL
             Self::External => Ok(Claim::Certificate),
             Self::AmqPlain => read_amqplain(response),
             Self::Plain => read_plain(response),
@@ -103,8 +103,8 @@ impl Mechanism {
     }
 }
 
-/// rabbitmq: an authorization identity before the first zero octet, or a third zero octet, is an
-/// error although the RFC has a place for the former.
+/// rabbitmq: an authorization identity before the first zero byte is an error, although the RFC
+/// allows one. A third zero byte is also an error.
 fn read_plain(response: &[u8]) -> Result<Claim, Malformed> {
     let mut parts = response.split(|octet| *octet == 0);
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -171,7 +171,7 @@ mod tests {
         }
     }
 
-    /// One table entry, by hand: name, type octet, length, octets.
+    /// Encodes one table entry by hand: name, type letter, length and value.
     fn entry(name: &str, letter: u8, octets: &[u8]) -> Vec<u8> {
         let length = u32::try_from(octets.len()).expect("short").to_be_bytes();
         let name_length = u8::try_from(name.len()).expect("short");

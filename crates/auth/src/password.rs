@@ -1,5 +1,6 @@
-//! Passwords as RabbitMQ stores them: base64 of four random bytes (the salt) and the hash of the
-//! salt followed by the password's bytes. Definitions with such hashes move both ways.
+//! Password hashes in RabbitMQ's format, so that definitions can be moved between the two brokers.
+//!
+//! The stored form is `base64(salt + hash(salt + password))`, where the salt is four random bytes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,19 +12,19 @@ use sha2::digest::Digest;
 use sha2::{Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
-/// The hash of stored passwords, under the names that definitions use.
+/// The hash function of a stored password.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HashingAlgorithm {
-    /// Read from old definitions; nothing new is hashed with it.
+    /// MD5. It is accepted from old definitions and not used for new passwords.
     Md5,
-    /// The default.
+    /// SHA-256, the default.
     #[default]
     Sha256,
-    /// The longer one.
+    /// SHA-512.
     Sha512,
 }
 
-/// A name that is no hashing algorithm.
+/// The name of a hashing algorithm is not recognized.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown password hashing algorithm {name:?}")]
 pub struct UnknownAlgorithm {
@@ -32,7 +33,7 @@ pub struct UnknownAlgorithm {
 }
 
 impl HashingAlgorithm {
-    /// RabbitMQ's name of the algorithm, as in `hashing_algorithm` of a user.
+    /// Returns RabbitMQ's name of the algorithm, as in a user's `hashing_algorithm` field.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Md5 => "rabbit_password_hashing_md5",
@@ -61,7 +62,8 @@ fn salted<D: Digest>(salt: &[u8], password: &[u8]) -> Vec<u8> {
 impl FromStr for HashingAlgorithm {
     type Err = UnknownAlgorithm;
 
-    /// Reads RabbitMQ's name. Empty means MD5: definitions older than the field have no other.
+    /// Parses RabbitMQ's name. An empty name means MD5, the only algorithm of definitions that
+    /// predate the field.
     fn from_str(name: &str) -> Result<Self, UnknownAlgorithm> {
         match name {
             "" | "rabbit_password_hashing_md5" => Ok(Self::Md5),
@@ -74,7 +76,7 @@ impl FromStr for HashingAlgorithm {
     }
 }
 
-/// A stored password: salt, hash and how it was made.
+/// A stored password: its salt, digest and hashing algorithm.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HashedPassword {
     algorithm: HashingAlgorithm,
@@ -84,7 +86,7 @@ pub struct HashedPassword {
 
 const SALT_BYTES: usize = 4;
 
-/// A stored hash that is not base64 of a salt and a hash of the algorithm's length.
+/// A stored hash is not the base64 encoding of a salt and a digest of the algorithm's length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the stored password hash is invalid: expected the base64 encoding of a 4-byte salt and a hash \
@@ -93,7 +95,8 @@ const SALT_BYTES: usize = 4;
 pub struct UnreadableHash;
 
 impl HashedPassword {
-    /// A password as definitions store it: its hash, and the name of the algorithm.
+    /// Hashes a password with the default algorithm. Returns the hash and the algorithm's name, as
+    /// definitions store them.
     pub fn stored(password: &str) -> (Box<str>, Box<str>) {
         let algorithm = HashingAlgorithm::default();
         let hash = Self::new(algorithm, password.as_bytes()).to_string();
@@ -114,12 +117,12 @@ impl HashedPassword {
         }
     }
 
-    /// Reads the stored form.
+    /// Parses the stored form.
     ///
     /// # Errors
-    /// [`UnreadableHash`] if it is none of this algorithm.
+    /// [`InvalidHash`] if it is not a valid hash for this algorithm.
     pub fn read(algorithm: HashingAlgorithm, stored: &str) -> Result<Self, UnreadableHash> {
-        // rabbitmq: white space in it means nothing
+        // rabbitmq: ignores whitespace in the stored form
         let stored: String = stored.split_ascii_whitespace().collect();
         let bytes = BASE64.decode(stored).map_err(|_| UnreadableHash)?;
         let (salt, digest) = bytes.split_first_chunk().ok_or(UnreadableHash)?;
@@ -134,12 +137,12 @@ impl HashedPassword {
         })
     }
 
-    /// How it was made.
+    /// Returns the hashing algorithm.
     pub const fn algorithm(&self) -> HashingAlgorithm {
         self.algorithm
     }
 
-    /// Whether this is the password. Takes the same time whether it is or not.
+    /// Returns whether `password` is correct. The comparison takes constant time.
     pub fn matches(&self, password: &[u8]) -> bool {
         let offered = self.algorithm.digest(&self.salt, password);
         offered.ct_eq(&self.digest).into()
@@ -147,14 +150,14 @@ impl HashedPassword {
 }
 
 impl fmt::Display for HashedPassword {
-    /// The stored form.
+    /// Writes the stored form.
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         f.write_str(&BASE64.encode([self.salt.as_slice(), &self.digest].concat()))
     }
 }
 
 impl fmt::Debug for HashedPassword {
-    /// A hash of a weak password is as good as the password: it does not print.
+    /// Omits the hash, because a weak password can be recovered from it.
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         f.debug_struct("HashedPassword")
             .field("algorithm", &self.algorithm)
@@ -166,7 +169,7 @@ impl fmt::Debug for HashedPassword {
 mod tests {
     use super::*;
 
-    /// RabbitMQ's documentation computes this one by hand.
+    /// The worked example from RabbitMQ's documentation.
     // rabbitmq docs: passwords, "Computing Hashes"
     const DOCUMENTED: &str = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
     const SALT: [u8; 4] = [0x90, 0x8d, 0xc6, 0x0a];
@@ -186,8 +189,8 @@ mod tests {
         }
     }
 
-    /// Made by another implementation (Python's hashlib over salt and password): what RabbitMQ would
-    /// store, password `test12` with the documented salt and `pässwörd €` with another.
+    /// Hashes in RabbitMQ's format, computed independently with Python's `hashlib`: `test12` with
+    /// the documented salt, and `pässwörd €` with another salt.
     const KNOWN: [(HashingAlgorithm, &str, &str); 3] = [
         (
             HashingAlgorithm::Md5,
@@ -252,7 +255,7 @@ mod tests {
 
     #[test]
     fn two_hashes_of_one_password_differ_by_their_salt() {
-        // Four random bytes collide once in 2^32: eight equal ones are no accident.
+        // Two random salts are equal with probability 2^-32, so eight equal hashes indicate a bug.
         let hash = || HashedPassword::new(HashingAlgorithm::Sha256, b"same").to_string();
         let first = hash();
         assert!((0..8).any(|_| hash() != first));

@@ -1,4 +1,4 @@
-//! Logins against a small directory.
+//! Tests of logins against a small in-memory user directory.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -277,7 +277,7 @@ fn a_password_does_not_print_in_a_dump_of_the_policy() {
     );
 }
 
-/// An authenticator that offers EXTERNAL beside PLAIN.
+/// Returns an authenticator that offers EXTERNAL and PLAIN.
 fn with_external() -> Authenticator {
     let mechanisms = vec![Mechanism::External, Mechanism::Plain];
     authenticator(AuthPolicy {
