@@ -1,4 +1,4 @@
-//! Accepts TLS with a configuration that can be replaced while it runs.
+//! Accepts TLS connections with a configuration that can be reloaded at run time.
 
 use std::io;
 use std::sync::Arc;
@@ -16,31 +16,32 @@ use crate::handshake_error::{Peer, explained, is_about_certificate};
 use crate::load::TlsOptions;
 use crate::stream::ListenerStream;
 
-/// Accepts clients. Clones share one configuration.
+/// Performs the server side of TLS handshakes. Clones share one configuration.
 #[derive(Clone)]
 pub struct TlsAcceptor {
     config: Arc<ArcSwap<ServerConfig>>,
-    /// When the first of our certificates runs out, in seconds since the epoch; 0 if none says so.
+    /// The earliest expiry of the server's certificates, in seconds since the epoch, or 0 if
+    /// unknown.
     expires_at_s: Arc<AtomicU64>,
 }
 
-/// A client after its handshake.
+/// A client connection whose TLS handshake has completed.
 pub struct Accepted {
-    /// The stream.
+    /// The encrypted stream.
     pub stream: TlsStream<TcpStream>,
-    /// `TLSv1.3`, `TLSv1.2`.
+    /// The protocol version: `TLSv1.3` or `TLSv1.2`.
     pub protocol: String,
     /// The cipher suite's name.
     pub cipher_suite: String,
-    /// The client's certificate, if it showed one. It was checked.
+    /// The client's verified certificate, if it presented one.
     pub certificate: Option<PeerCertificate>,
 }
 
 impl TlsAcceptor {
-    /// Reads the files.
+    /// Creates an acceptor from the files that the options name.
     ///
     /// # Errors
-    /// [`TlsError`] for the first file or choice that cannot be used.
+    /// [`TlsError`] for the first file or option that cannot be used.
     pub fn load(options: &TlsOptions) -> Result<Self, TlsError> {
         let acceptor = Self {
             config: Arc::new(ArcSwap::new(options.load()?)),
@@ -50,10 +51,11 @@ impl TlsAcceptor {
         Ok(acceptor)
     }
 
-    /// Reads the files again; connections that come now go by them. With an error all stays.
+    /// Reads the files again and uses them for new connections. On error, the old configuration
+    /// stays in effect.
     ///
     /// # Errors
-    /// As [`TlsAcceptor::load`].
+    /// The same as [`TlsAcceptor::load`].
     pub fn reload(&self, options: &TlsOptions) -> Result<(), TlsError> {
         let config = options.load()?;
         self.note_expiry(options)?;
@@ -67,16 +69,16 @@ impl TlsAcceptor {
         Ok(())
     }
 
-    /// When the first of our certificates runs out, in seconds since the epoch.
+    /// Returns the earliest expiry of the server's certificates, in seconds since the epoch.
     pub fn expires_at_s(&self) -> Option<u64> {
         Some(self.expires_at_s.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
 
-    /// Does the handshake with a client.
+    /// Performs the handshake with a client.
     ///
     /// # Errors
-    /// The client does not speak TLS, shows a certificate that is not good, or left. An error about
-    /// a certificate names the cause and the `openssl` command that fixes it.
+    /// The client does not speak TLS, presents an invalid certificate, or disconnects. An error
+    /// about a certificate names the cause and the `openssl` command that fixes it.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Accepted> {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
         let stream = explained(Peer::Client, acceptor.accept(stream)).await?;
@@ -97,9 +99,10 @@ impl TlsAcceptor {
         })
     }
 
-    /// A stream whose handshake is done when it is first read or written, so that a slow client
-    /// keeps nobody else waiting. A refused certificate is logged here, because the reader of the
-    /// stream sees only a failed read.
+    /// Returns a stream that performs the handshake on its first read or write, so that a slow
+    /// client does not block the accept loop. The handshake fails after the given timeout. A
+    /// refused certificate is logged here, because the reader of the stream sees only a failed
+    /// read.
     pub fn accept_lazily(&self, stream: TcpStream, patience: Duration) -> ListenerStream {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
         let peer = stream.peer_addr();

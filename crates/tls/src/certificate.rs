@@ -1,5 +1,5 @@
-//! The names in a certificate: subject, common name, alternative names. What a user is called is
-//! decided by whoever asks for one of them.
+//! Extracts the names from a certificate: subject, common name and subject alternative names. The
+//! caller chooses which of them is the user name.
 
 use std::net::IpAddr;
 
@@ -10,16 +10,16 @@ use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::distinguished_name::{self, COMMON_NAME};
 
-/// What a client's certificate says. Its chain was checked when it was shown.
+/// The names and details of a peer's certificate. Its chain is verified during the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// The subject as one line, the last part first, in RabbitMQ's variant of RFC 4514.
+    /// The subject on one line, last component first, in RabbitMQ's variant of RFC 4514.
     pub subject: String,
-    /// The issuer, likewise.
+    /// The issuer, in the same format as the subject.
     pub issuer: String,
     /// The serial number in hexadecimal digits.
     pub serial_number: String,
-    /// From when to when it is good.
+    /// The validity period, as `not_before - not_after`.
     pub validity: String,
     common_names: Vec<String>,
     legacy_subject: String,
@@ -27,39 +27,39 @@ pub struct PeerCertificate {
     alternative_names: Vec<(SanKind, String)>,
 }
 
-/// A kind of alternative names.
+/// A type of subject alternative name (SAN).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SanKind {
-    /// A host's name.
+    /// A DNS name.
     Dns,
-    /// An address.
+    /// An IP address.
     Ip,
-    /// A mailbox.
+    /// An email address.
     Email,
     /// A URI.
     Uri,
-    /// A name of another kind: its text.
+    /// An `otherName`, read as text.
     OtherName,
 }
 
-/// Which name of a certificate is meant.
+/// Selects one of the names in a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateName {
     /// The whole subject.
     DistinguishedName,
-    /// The common name in it; several are joined by commas.
+    /// The subject's common name. Several common names are joined with commas.
     CommonName,
-    /// One of the alternative names.
+    /// One of the subject alternative names.
     AlternativeName {
-        /// Of this kind.
+        /// The type of the name.
         kind: SanKind,
-        /// Which of them, from 0.
+        /// The zero-based index among the names of that type.
         index: usize,
     },
 }
 
 impl PeerCertificate {
-    /// Reads a certificate; `None` if it is none.
+    /// Parses a DER certificate. Returns `None` if it is malformed.
     pub fn from_der(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let body = certificate.tbs_certificate();
@@ -91,7 +91,7 @@ impl PeerCertificate {
         })
     }
 
-    /// The name that is meant, if the certificate has it and it is not empty.
+    /// Returns the selected name, or `None` if it is missing or empty.
     // rabbitmq: ssl_cert_login_from
     pub fn name(&self, which: CertificateName) -> Option<String> {
         let name = match which {
@@ -117,7 +117,7 @@ impl PeerCertificate {
     }
 }
 
-/// When a certificate is not good any more, in seconds since the epoch; `None` if it is none.
+/// Returns a certificate's expiry in seconds since the epoch, or `None` if it is malformed.
 pub(crate) fn expires_at_s(der: &[u8]) -> Option<u64> {
     let certificate = Certificate::from_der(der).ok()?;
     let not_after = certificate.tbs_certificate().validity().not_after;

@@ -38,7 +38,7 @@ pub(crate) fn certified_key(
     }
     let certified = CertifiedKey::new(chain, key);
     match certified.keys_match() {
-        // A key that cannot report its public half may still be the right one.
+        // A key that cannot report its public key may still be the right one.
         Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(certified),
         Err(_) if matches_later_certificate(&certified) => {
             let why = format!(

@@ -13,7 +13,7 @@ use x509_cert::der::{Tag, Tagged};
 
 use crate::asn1;
 
-/// Most rounds of key derivation. OpenSSL uses 2,048 by default.
+/// The most key derivation iterations to accept. OpenSSL uses 2,048 by default.
 pub(crate) const ITERATIONS_MAX: u32 = 10_000_000;
 
 const PBES1_MD5_DES: &str = "1.2.840.113549.1.5.3";

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// Why TLS cannot be served with these options.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file.
+    /// A file cannot be used.
     #[error("{}: {fault}", path.display())]
     File {
         /// The file.
@@ -14,21 +14,21 @@ pub enum TlsError {
         /// What is wrong with it.
         fault: FileFault,
     },
-    /// A cipher suite that the library does not have.
+    /// The TLS library does not support a configured cipher suite.
     #[error("unknown cipher suite {name}; the supported suites are {}", known.join(", "))]
     CipherSuite {
-        /// Its name.
+        /// The configured name.
         name: String,
-        /// What there is.
+        /// The names of the supported suites.
         known: Vec<String>,
     },
-    /// Clients shall show certificates, and nothing says which are good.
+    /// Client certificates are enabled, but no CA certificates are configured.
     #[error(
         "client certificates are enabled, but there are no CA certificates to verify them against; \
         set `tls.client_authorities`"
     )]
     NoAuthorities,
-    /// What was chosen does not go together.
+    /// The options are incompatible with each other.
     #[error("{0}")]
     Unsound(String),
 }
@@ -36,13 +36,13 @@ pub enum TlsError {
 /// What is wrong with a file.
 #[derive(Debug)]
 pub enum FileFault {
-    /// It cannot be read.
+    /// The file cannot be read.
     Unreadable(String),
-    /// It does not hold what it should.
+    /// The file does not contain the named item, such as a certificate.
     Lacks(&'static str),
-    /// The private key is not that of the certificate.
+    /// The private key does not match the certificate.
     OtherKey,
-    /// It holds something that the library refuses.
+    /// The content cannot be used. The text gives the reason.
     Refused(String),
 }
 

@@ -1,4 +1,5 @@
-//! Explains a handshake that failed over a certificate: which one, why, and the command to fix it.
+//! Explains a handshake that failed because of a certificate: which one, why, and the command that
+//! fixes it.
 
 use std::cell::Cell;
 use std::io;
@@ -8,7 +9,7 @@ use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 use crate::certificate::PeerCertificate;
 use crate::openssl_commands::{END_ENTITY, NEW_CERTIFICATE, NEW_CRL, Reissue};
 
-/// Most characters of a subject or issuer in a message. The peer chooses these names.
+/// The most characters of a subject or issuer to show in a message. The peer controls these names.
 const NAME_CHARACTERS_MAX: usize = 256;
 
 tokio::task_local! {

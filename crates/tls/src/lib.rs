@@ -1,7 +1,9 @@
-//! TLS for listeners: files to a server that accepts, swapped while it runs, and the names in the
-//! certificates that clients show. And TLS between equals, who both show one.
+//! TLS for client listeners and for links between nodes, built on rustls.
 //!
-//! Knows rustls and X.509. Must not know AMQP, HTTP, users, or where the files' names come from.
+//! - [`TlsOptions`] names the certificate, key and CRL files.
+//! - [`TlsAcceptor`] accepts clients and can reload those files at run time.
+//! - [`PeerCertificate`] exposes the names in a client's certificate.
+//! - [`MutualTls`] secures connections between nodes, on which both ends present a certificate.
 
 mod acceptor;
 mod asn1;

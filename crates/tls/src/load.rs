@@ -1,4 +1,4 @@
-//! From the files and choices of an operator to a configuration of rustls, or to what is wrong.
+//! Builds a rustls server configuration from [`TlsOptions`] and the files that they name.
 
 mod verifier;
 
@@ -19,29 +19,29 @@ use crate::credentials::{certificates, certified_key};
 use crate::error::TlsError;
 use crate::revocation;
 
-/// What an operator decides about TLS.
+/// The operator's TLS settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// PEM: our certificate and those between it and the authority.
+    /// The PEM file with the server's certificate, followed by its intermediate certificates.
     pub certificate: PathBuf,
-    /// PEM: the private key of the certificate.
+    /// The PEM file with the certificate's private key.
     pub private_key: PathBuf,
-    /// Other certificates for clients that ask for these names.
+    /// Additional certificates, selected by the server name that a client requests (SNI).
     pub by_name: Vec<NamedCertificate>,
-    /// PEM: authorities that clients' certificates are checked against.
+    /// The PEM file with the CA certificates that client certificates are verified against.
     pub client_authorities: Option<PathBuf>,
-    /// Whether clients show a certificate.
+    /// Whether clients must present a certificate.
     pub client_certificates: ClientCertificates,
-    /// The oldest version that is spoken.
+    /// The oldest TLS version to accept.
     pub minimum_version: TlsVersion,
-    /// Names of cipher suites that may be used; empty: all that the library takes for safe.
+    /// The names of the allowed cipher suites. Empty means the library's safe defaults.
     pub cipher_suites: Vec<String>,
     /// CRL files in PEM or DER format, or directories of them. If there are any, a client's
     /// certificate needs a current CRL from its issuer and must not be revoked.
     pub revocation_lists: Vec<PathBuf>,
     /// The password of the private keys that are encrypted.
     pub key_password: Option<String>,
-    /// Most intermediate certificates between a client's certificate and its root CA.
+    /// The most intermediate certificates allowed between a client's certificate and its root CA.
     // rabbitmq: ssl_options.depth
     pub chain_depth_max: Option<u8>,
 }
@@ -63,36 +63,36 @@ impl fmt::Debug for TlsOptions {
     }
 }
 
-/// A certificate for clients that ask for a name (SNI).
+/// A certificate for clients that request a particular server name (SNI).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedCertificate {
-    /// The name.
+    /// The server name.
     pub name: String,
-    /// PEM: the chain.
+    /// The PEM file with the certificate chain.
     pub certificate: PathBuf,
-    /// PEM: its private key.
+    /// The PEM file with the private key.
     pub private_key: PathBuf,
 }
 
-/// Whether clients show a certificate. One that is shown must be good.
+/// Whether clients must present a certificate. A certificate that is presented must be valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// They are not asked.
+    /// No certificate is requested.
     #[default]
     Off,
-    /// They may.
+    /// Clients may present a certificate.
     Optional,
-    /// They must.
+    /// Clients must present a certificate.
     Required,
 }
 
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TlsVersion {
-    /// 1.2.
+    /// TLS 1.2.
     #[default]
     Tls12,
-    /// 1.3.
+    /// TLS 1.3.
     Tls13,
 }
 
@@ -118,7 +118,7 @@ impl TlsOptions {
         files
     }
 
-    /// Reads the files.
+    /// Reads the files and builds the server configuration.
     pub(crate) fn load(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let provider = Arc::new(self.provider()?);
         let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -135,7 +135,8 @@ impl TlsOptions {
         Ok(Arc::new(config))
     }
 
-    /// When the first of our certificates runs out, in seconds since the epoch; `None` if none says so.
+    /// Returns the earliest expiry of the server's certificates in seconds since the epoch, or
+    /// `None` if none of them can be parsed.
     pub(crate) fn expires_at_s(&self) -> Result<Option<u64>, TlsError> {
         let by_name = self.by_name.iter().map(|named| &named.certificate);
         let mut earliest = None;
@@ -201,7 +202,7 @@ impl TlsOptions {
     }
 }
 
-/// The certificate for the name that a client asks for; the first one for all others.
+/// Selects the certificate for the server name that a client requests, or else the default one.
 #[derive(Debug)]
 struct Certificates {
     default: Arc<CertifiedKey>,
@@ -217,15 +218,15 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// The name that standards give it.
+/// Returns the standard (IANA) name of the suite.
 fn suite_name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }
 
-/// Whether `name` means the suite: as standards write it, or as OpenSSL does.
+/// Returns whether `name` is the standard name or OpenSSL's name of the suite.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
     let (known, name) = (core_of(&suite_name(suite)), core_of(name));
-    // OpenSSL leaves the hash of some suites out.
+    // OpenSSL omits the hash from the names of some suites.
     !name.is_empty() && (known == name || known.strip_suffix("SHA256") == Some(name.as_str()))
 }
 

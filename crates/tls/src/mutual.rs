@@ -1,7 +1,7 @@
-//! TLS between equals: both ends show a certificate of an authority that both trust.
+//! Mutual TLS between nodes: both ends present a certificate from a CA that both trust.
 //!
-//! The files are read anew for each connection, of which there are few: a certificate that was replaced is
-//! used from the next one on. Must not know who the equals are, or what they say.
+//! There are few such connections, so the files are read again for each one. A replaced certificate
+//! takes effect with the next connection.
 
 use std::io;
 use std::sync::Arc;
@@ -18,16 +18,17 @@ use crate::error::{TlsError, refused};
 use crate::handshake_error::{Peer, explained};
 use crate::load::{ClientCertificates, TlsOptions};
 
-/// Both directions of TLS with one certificate.
+/// Performs both the client and the server side of mutual TLS with one certificate.
 #[derive(Clone, Debug)]
 pub struct MutualTls(TlsOptions);
 
 impl MutualTls {
-    /// Reads the files once, to see that they are good. CRLs and the chain depth apply to clients
-    /// only: an expired CRL must not split a cluster.
+    /// Reads the files once to validate them. The CRLs and the chain depth limit are ignored for
+    /// connections between nodes, because an expired CRL must not split a cluster.
     ///
     /// # Errors
-    /// [`TlsError`] for the first file or choice that cannot be used; no authorities are one.
+    /// [`TlsError`] for the first file or option that cannot be used, or if no CA file is
+    /// configured.
     pub fn load(options: TlsOptions) -> Result<Self, TlsError> {
         let client_certificates = ClientCertificates::Required;
         let mutual = Self(TlsOptions {
@@ -41,10 +42,10 @@ impl MutualTls {
         Ok(mutual)
     }
 
-    /// Does the handshake as the one who dialled `host`; the other end's certificate must be for it.
+    /// Performs the client side of the handshake. The peer's certificate must be valid for `host`.
     ///
     /// # Errors
-    /// The files, the network, or a certificate that is not good.
+    /// The files cannot be loaded, the connection fails, or a certificate is refused.
     pub async fn connect(&self, stream: TcpStream, host: &str) -> io::Result<TlsStream<TcpStream>> {
         let config = self.client().map_err(io::Error::other)?;
         let name =
@@ -54,10 +55,10 @@ impl MutualTls {
         Ok(explained(Peer::Node, handshake).await?.into())
     }
 
-    /// Does the handshake as the one who was dialled.
+    /// Performs the server side of the handshake.
     ///
     /// # Errors
-    /// As [`MutualTls::connect`].
+    /// The same as [`MutualTls::connect`].
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let config = self.0.load().map_err(io::Error::other)?;
         let acceptor = tokio_rustls::TlsAcceptor::from(config);

@@ -5,31 +5,32 @@ use std::path::Path;
 /// The options that sign a certificate with the operator's CA.
 pub(crate) const SIGNED_BY_CA: &str = "-CA ca.pem -CAkey ca.key -CAcreateserial";
 
-/// The extension that makes a certificate version 3 and marks it as no CA.
+/// The extension that makes a certificate version 3 and marks it as not a CA.
 pub(crate) const END_ENTITY: &str = "basicConstraints=CA:FALSE";
 
-/// Creates a new key and a certificate for it.
+/// The command that creates a new key and a certificate for it.
 pub(crate) const NEW_CERTIFICATE: &str = "`openssl req -x509 -newkey rsa:2048 -noenc \
     -subj /CN=NAME -addext subjectAltName=DNS:NAME -addext basicConstraints=CA:FALSE \
     -CA ca.pem -CAkey ca.key -days 365 -keyout new.key -out new.pem`";
 
-/// Creates a current CRL.
+/// The command that creates a current CRL.
 pub(crate) const NEW_CRL: &str = "`openssl ca -config ca.cnf -gencrl -crldays 30 -out ca.crl`";
 
-/// Signs a certificate again, with the same subject and key.
+/// Builds the command that signs a certificate again, with the same subject and key.
 pub(crate) struct Reissue {
     /// The certificate's file, as a shell word.
     pub(crate) certificate: String,
     /// Its private key's file, as a shell word.
     pub(crate) key: String,
-    /// Whether it signs itself. Otherwise the operator's CA does.
+    /// Whether the certificate is self-signed. Otherwise the operator's CA signs it.
     pub(crate) is_self_signed: bool,
     /// Whether the new certificate inherits the extensions of the old one.
     pub(crate) keeps_extensions: bool,
 }
 
 impl Reissue {
-    /// For a certificate whose files are elsewhere, and are called `NAME.pem` and `NAME.key` here.
+    /// Uses the placeholders `NAME.pem` and `NAME.key`, for a certificate whose paths are not
+    /// known.
     pub(crate) fn named(name: &str) -> Self {
         Self {
             certificate: format!("{name}.pem"),

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::error::{FileFault, TlsError, file_error, refused};
 
-/// Largest certificate, key or CRL file.
+/// The size limit for a certificate, key or CRL file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 const BEGIN: &str = "-----BEGIN ";

@@ -13,7 +13,7 @@ use crate::error::{FileFault, TlsError, file_error, refused};
 use crate::openssl_commands::{NEW_CRL, quoted};
 use crate::{asn1, pem};
 
-/// Most entries of one CRL directory.
+/// The most entries allowed in one CRL directory.
 const DIRECTORY_ENTRIES_MAX: usize = 10_000;
 
 /// Returns the CRLs at `paths`, newest first: the verifier uses the first one of an issuer.

@@ -1,4 +1,4 @@
-//! A stream of a listener that serves TLS, or does not.
+//! A stream type that lets a listener handle plain and TLS connections alike.
 
 use std::future::Future;
 use std::io;
@@ -13,7 +13,7 @@ use tokio_rustls::server::TlsStream;
 
 type Handshake = Pin<Box<dyn Future<Output = io::Result<TlsStream<TcpStream>>> + Send>>;
 
-/// An accepted socket, as its protocol reads it.
+/// An accepted socket, either plain or TLS. Reads and writes carry the application's bytes.
 pub struct ListenerStream(State);
 
 enum State {
@@ -27,7 +27,7 @@ enum State {
 }
 
 impl ListenerStream {
-    /// Without TLS.
+    /// Wraps a socket that does not use TLS.
     pub fn plain(stream: TcpStream) -> Self {
         Self(State::Plain(stream))
     }
@@ -39,7 +39,7 @@ impl ListenerStream {
         })
     }
 
-    /// Goes on with the handshake, if there is one to be done.
+    /// Drives the handshake if it is still in progress.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let State::Handshaking { accept, end } = &mut self.0 else {
             return Poll::Ready(Ok(()));
@@ -106,7 +106,7 @@ impl AsyncWrite for ListenerStream {
         match &mut self.0 {
             State::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             State::Tls(stream) => Pin::new(stream.as_mut()).poll_shutdown(context),
-            // Nothing was said yet that could be ended in order.
+            // There is no established TLS session to shut down.
             State::Handshaking { .. } | State::Failed => Poll::Ready(Ok(())),
         }
     }
