@@ -10,7 +10,7 @@ pub fn open_files_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Returns how many processes, on Linux threads, this process's user may have.
+/// Returns how many processes this process's user may have. On Linux, threads count too.
 pub fn threads_limit() -> Option<u64> {
     getrlimit(Resource::Nproc).current
 }

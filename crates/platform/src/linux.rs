@@ -38,7 +38,7 @@ pub fn sync_tree(dir: &Path) -> io::Result<()> {
 
 /// Lets other threads of this process run before the calling one, where the system supports that.
 pub fn lower_thread_priority() {
-    // On Linux the nice value belongs to the thread. If this fails, the thread works all the same.
+    // On Linux the nice value is per thread. If this fails, the thread keeps its priority.
     let _ = rustix::process::nice(NICENESS);
 }
 

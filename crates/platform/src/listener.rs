@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpListener};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Connections that may wait to be accepted, for listeners without a setting for it. The system
-/// may lower it.
+/// The length of the accept queue for listeners that have no setting for it. The system may lower
+/// it.
 pub const BACKLOG_DEFAULT: i32 = 4096;
 
 /// Opens a non-blocking listening socket. Port 0 lets the system choose. `[::]` accepts IPv4

@@ -23,7 +23,7 @@ pub fn open_uncached(path: &Path) -> io::Result<File> {
 /// # Errors
 /// The directory cannot be opened, or the disk reports an error.
 pub fn sync_tree(dir: &Path) -> io::Result<()> {
-    // `sync` would not wait for the disk, so every file is synced by itself.
+    // `sync` would not wait for the disk, so each file is synced individually.
     visit_tree(dir, SYNC_DEPTH_MAX, &mut |path| {
         File::open(path)?.sync_all()
     })

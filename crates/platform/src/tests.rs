@@ -1,4 +1,4 @@
-//! What both implementations must do.
+//! Contract tests that both implementations must pass.
 
 macro_rules! contract {
     ($name:ident, is_linux: $is_linux:literal) => {
