@@ -1,11 +1,11 @@
-//! Arguments, headers and properties as the command line writes them: JSON and `name=value`.
+//! Parses AMQP arguments, headers and properties from the command line, as JSON or `name=value`.
 
 use std::str::FromStr;
 
 use amqp::{PropertiesBuilder, SHORT_STRING_BYTES_MAX, Table, Value};
 use serde_json::Value as Json;
 
-/// Why a text is no table or no property.
+/// An invalid table or property on the command line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ArgumentFault {
     #[error("not a JSON object such as {{\"x-max-length\":10}}: {0}")]
@@ -22,8 +22,8 @@ pub(crate) enum ArgumentFault {
     PropertyValue { name: String, value: String },
 }
 
-/// A JSON object as an AMQP table. Integers become signed 64-bit numbers, which is what brokers
-/// take for every numeric argument.
+/// A JSON object converted to an AMQP table. Integers become signed 64-bit numbers, which brokers
+/// accept for every numeric argument.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct JsonTable {
     pub(crate) table: Table,
@@ -43,7 +43,7 @@ impl FromStr for JsonTable {
     }
 }
 
-/// As it was written.
+/// Prints the original JSON text.
 impl std::fmt::Display for JsonTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.text)
@@ -79,7 +79,7 @@ fn value(json: &Json) -> Result<Value, ArgumentFault> {
 const PROPERTY_NAMES: &str = "content-type, content-encoding, priority, correlation-id, \
     reply-to, expiration, message-id, timestamp, type, user-id, app-id";
 
-/// One property of every message.
+/// A property that is set on every message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Property {
     name: String,
@@ -97,7 +97,7 @@ impl FromStr for Property {
             name: name.to_owned(),
             value: value.to_owned(),
         };
-        // Says at once what would only fail when the first message is made.
+        // Validate now, instead of failing when the first message is built.
         property.set(PropertiesBuilder::new())?;
         Ok(property)
     }
@@ -130,7 +130,7 @@ impl Property {
     }
 }
 
-/// The property block of every message.
+/// Encodes the properties that every message carries.
 pub(crate) fn property_block(
     persistent: bool,
     properties: &[Property],

@@ -1,47 +1,47 @@
-//! What a message's body holds: a stamp that says which message it is, then filler.
+//! The layout of message bodies: a *stamp* that identifies the message, followed by *filler*.
 //!
-//! | bytes | content |
+//! | Bytes | Content |
 //! |---|---|
-//! | 0–7 | run mark (10 bits), producer (14 bits), sequence (40 bits), big-endian |
-//! | 8–15 | when it was, or should have been, published: monotonic nanoseconds, big-endian |
-//! | 16– | filler, equal in every message of the run |
+//! | 0–7 | run id (10 bits), producer (14 bits), sequence number (40 bits), big-endian |
+//! | 8–15 | publish time, or scheduled time under a rate limit: monotonic nanoseconds, big-endian |
+//! | 16– | filler, the same in every message of the run |
 //!
-//! A body of 8 to 15 bytes carries the first word only, so it can be verified but its latency is
-//! unknown; a smaller body carries filler only. Knows nothing of frames.
+//! A body of 8 to 15 bytes has only the first word, so it can be verified but its latency is
+//! unknown. A smaller body has only filler.
 
 use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::random::Random;
 
-/// Bytes of the word that identifies a message.
+/// The size of the word that identifies a message.
 pub(crate) const IDENTITY_BYTES: usize = 8;
-/// Bytes of a whole stamp.
+/// The size of a complete stamp.
 pub(crate) const STAMP_BYTES: usize = 16;
-/// The largest body the tool makes.
+/// The largest body that the tool generates.
 pub(crate) const BODY_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// How many sizes a list may name.
+/// The most entries in a list of sizes.
 const SIZES_MAX: usize = 1_024;
 
 const SEQUENCE_BITS: u32 = 40;
 const PRODUCER_BITS: u32 = 14;
-/// Producers that a stamp can tell apart.
+/// The number of producers that a stamp can distinguish.
 pub(crate) const PRODUCERS_MAX: u32 = 1 << PRODUCER_BITS;
 const SEQUENCE_MASK: u64 = (1 << SEQUENCE_BITS) - 1;
 const MARK_MASK: u16 = (1 << (64 - SEQUENCE_BITS - PRODUCER_BITS)) - 1;
 
-/// Tells this run's messages from what an earlier run left in a queue.
+/// Distinguishes this run's messages from those that an earlier run left in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RunMark(u16);
 
 impl RunMark {
-    /// Never 0, so that a body of zeros is nobody's message.
+    /// Returns a random id. It is never 0, so that a body of zeros belongs to no run.
     pub(crate) fn draw(random: &mut Random) -> Self {
         Self(random.between(1, u64::from(MARK_MASK)) as u16)
     }
 }
 
-/// Which message a body belongs to.
+/// Identifies a message by run, producer and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) mark: RunMark,
@@ -65,16 +65,16 @@ impl Identity {
     }
 }
 
-/// What the first bytes of a received body say.
+/// The decoded first bytes of a received body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) identity: Identity,
-    /// When it was published; absent in bodies under [`STAMP_BYTES`].
+    /// The publish time; `None` in bodies shorter than [`STAMP_BYTES`].
     pub(crate) published_ns: Option<u64>,
 }
 
 impl Stamp {
-    /// The stamp's bytes; a body shorter than they are takes as many as fit.
+    /// Encodes a stamp. A shorter body uses only the words that fit.
     pub(crate) fn bytes(identity: Identity, published_ns: u64) -> [u8; STAMP_BYTES] {
         let mut bytes = [0; STAMP_BYTES];
         bytes[..IDENTITY_BYTES].copy_from_slice(&identity.word().to_be_bytes());
@@ -91,7 +91,7 @@ impl Stamp {
     }
 }
 
-/// How many of a body's first bytes are stamp.
+/// Returns how many leading bytes of a body of this size are the stamp.
 pub(crate) fn stamped_bytes(body_bytes: usize) -> usize {
     match body_bytes {
         0..IDENTITY_BYTES => 0,
@@ -100,14 +100,14 @@ pub(crate) fn stamped_bytes(body_bytes: usize) -> usize {
     }
 }
 
-/// The bytes behind the stamp, shared by all producers and compared by all consumers: byte `i` of
-/// a body is byte `i` of the filler.
+/// The bytes after the stamp, shared by all producers and checked by consumers. Byte `i` of a body
+/// is byte `i` of the filler.
 #[derive(Clone, Debug)]
 pub(crate) struct Filler(Arc<[u8]>);
 
 impl Filler {
-    /// As many bytes as the largest body has: readable ones, or random ones, which no layer on
-    /// the way can compress.
+    /// Creates filler of `bytes` bytes, the size of the largest body. It is readable text or, with
+    /// `random`, incompressible data.
     pub(crate) fn new(bytes: usize, random: Option<&mut Random>) -> Self {
         let mut filler: Vec<u8> = (b'a'..=b'z').cycle().take(bytes).collect();
         if let Some(random) = random {
@@ -120,7 +120,8 @@ impl Filler {
         &self.0
     }
 
-    /// Whether `piece`, which begins at byte `at` of a body of `body_bytes`, is as it was sent.
+    /// Returns whether `piece`, which begins at byte `at` of a body of `body_bytes`, is unchanged.
+    /// The stamp is not compared.
     pub(crate) fn matches(&self, at: usize, piece: &[u8], body_bytes: usize) -> bool {
         let skipped = stamped_bytes(body_bytes)
             .saturating_sub(at)
@@ -130,14 +131,14 @@ impl Filler {
     }
 }
 
-/// How large bodies are: sizes taken in turn, or drawn from a range.
+/// The body sizes: a list that is used round-robin, or a range to choose from at random.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BodySizes {
     InTurn(Vec<usize>),
     Range { low: usize, high: usize },
 }
 
-/// Why a text names no sizes.
+/// An invalid `--size`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SizeFault {
     #[error("invalid size {0:?}: expected bytes (16), a list (16,1024) or a range (16..1024)")]
@@ -180,7 +181,7 @@ fn size(text: &str) -> Result<usize, SizeFault> {
     Ok(size)
 }
 
-/// As it would be written on the command line.
+/// Prints the command line syntax.
 impl std::fmt::Display for BodySizes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -209,7 +210,7 @@ impl BodySizes {
     }
 }
 
-/// One producer's walk through the sizes.
+/// Generates the body sizes for one producer.
 #[derive(Debug)]
 pub(crate) struct SizeDraw {
     sizes: BodySizes,

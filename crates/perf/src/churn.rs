@@ -1,4 +1,5 @@
-//! Loads without messages: opening connections, or declaring queues, over and over.
+//! Churn workloads, which send no messages. Each *round* opens and closes a connection, or declares
+//! and deletes a queue.
 
 use std::sync::Arc;
 
@@ -17,15 +18,15 @@ use crate::workers::Crew;
 
 const CHANNEL: u16 = 1;
 
-/// What all workers of a churn share.
+/// The configuration that all churn workers share.
 pub(crate) struct ChurnPlan {
     pub(crate) kind: Churn,
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) client: ClientOptions,
     pub(crate) declaration: QueueDeclaration,
-    /// Beginning of the queues' names.
+    /// The prefix of the queue names.
     pub(crate) prefix: String,
-    /// Rounds of each worker.
+    /// The number of rounds for each worker; `None` for no limit.
     pub(crate) quotas: Vec<Option<u64>>,
 }
 

@@ -1,7 +1,7 @@
-//! The tool's own AMQP client: one connection, driven by its owner.
+//! A minimal AMQP client. A [`Connection`] has no task of its own; its owner polls it.
 //!
-//! `socket` opens the socket, `handshake` shakes hands, `connection` moves bytes and asks questions.
-//! Nothing here knows producers, consumers or figures.
+//! `socket` opens the socket, `handshake` negotiates the connection, and `connection` does the I/O
+//! and the synchronous calls. Publishing, consuming and statistics are implemented elsewhere.
 
 mod connection;
 mod error;

@@ -1,8 +1,8 @@
-//! The clock of every figure, and an alarm that is exact to some microseconds.
+//! The clock for all measurements, and a timer that is accurate to a few microseconds.
 //!
-//! Times are nanoseconds of the machine's monotonic clock, so two processes on one machine agree
-//! on them. The runtime's own timers tick in milliseconds, which would show up in every latency
-//! of a rate-limited run; the alarm is a kernel timer beside them.
+//! Times are nanoseconds of the system's monotonic clock, so two processes on one machine agree on
+//! them. Tokio's timers have millisecond resolution, which would distort every latency of a
+//! rate-limited run, so `PreciseTimer` uses a `timerfd` instead.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -18,7 +18,7 @@ pub(crate) const NS_PER_SECOND: u64 = 1_000_000_000;
 pub(crate) const NS_PER_MS: u64 = 1_000_000;
 pub(crate) const NS_PER_US: u64 = 1_000;
 
-/// Nanoseconds since the machine started.
+/// Returns the monotonic time: nanoseconds since boot.
 pub(crate) fn now_ns() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
@@ -26,17 +26,17 @@ pub(crate) fn now_ns() -> u64 {
     seconds * NS_PER_SECOND + ns
 }
 
-/// Seconds between two readings; 0 when they are the wrong way round.
+/// Returns the seconds between two times; 0 if `to_ns` is the earlier one.
 pub(crate) fn seconds_between(from_ns: u64, to_ns: u64) -> f64 {
     to_ns.saturating_sub(from_ns) as f64 / NS_PER_SECOND as f64
 }
 
-/// The nanoseconds of a number of seconds; negative ones are none.
+/// Converts seconds to nanoseconds. Negative values become 0.
 pub(crate) fn seconds_to_ns(seconds: f64) -> u64 {
     (seconds.max(0.0) * NS_PER_SECOND as f64) as u64
 }
 
-/// Wakes its task at one moment. Must live inside a runtime.
+/// A one-shot timer that wakes its task at a given time. Must be used inside a Tokio runtime.
 pub(crate) struct Alarm {
     timer: AsyncFd<OwnedFd>,
     armed_for_ns: Option<u64>,
@@ -57,7 +57,7 @@ impl Alarm {
         })
     }
 
-    /// Arms the alarm for a moment, once per moment.
+    /// Arms the timer. Does nothing if it is already armed for this time.
     pub(crate) fn set(&mut self, at_ns: u64) -> io::Result<()> {
         if self.armed_for_ns == Some(at_ns) {
             return Ok(());
@@ -66,7 +66,7 @@ impl Alarm {
             tv_sec: 0,
             tv_nsec: 0,
         };
-        // An all-zero time would disarm the timer instead of ringing at once.
+        // An all-zero time would disarm the timer instead of firing it immediately.
         let at_ns_or_first = at_ns.max(1);
         let it_value = Timespec {
             tv_sec: (at_ns_or_first / NS_PER_SECOND).cast_signed(),
@@ -81,7 +81,7 @@ impl Alarm {
         Ok(())
     }
 
-    /// Ready once the moment is past.
+    /// Ready once the timer has expired.
     pub(crate) fn poll_ring(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let mut guard = ready!(self.timer.poll_read_ready(cx))?;

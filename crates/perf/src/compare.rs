@@ -1,6 +1,7 @@
-//! The same loads on several brokers in turn: A, B, A, B, each round with fresh queues.
+//! The `compare` command: runs the same scenarios on several brokers, called *targets*.
 //!
-//! A broker that refuses a scenario or dies under it stays in the result, with its reason.
+//! The targets alternate (A, B, A, B), and each round uses new queues. A broker that refuses a
+//! scenario or crashes during it stays in the result, with the reason.
 
 mod ratios;
 mod table;
@@ -21,7 +22,7 @@ use crate::scenario::{Scenario, ScenarioFault};
 
 pub(crate) use table::{markdown, plain};
 
-/// Everything a comparison found out.
+/// The results of all scenarios.
 #[derive(Debug, Serialize)]
 pub(crate) struct Comparison {
     pub(crate) rounds: u32,
@@ -29,7 +30,7 @@ pub(crate) struct Comparison {
     pub(crate) scenarios: Vec<ScenarioResult>,
 }
 
-/// One scenario on all targets.
+/// The results of one scenario on all targets.
 #[derive(Debug, Serialize)]
 pub(crate) struct ScenarioResult {
     pub(crate) name: String,
@@ -40,7 +41,7 @@ pub(crate) struct ScenarioResult {
     pub(crate) figures: Vec<ratios::FigureComparison>,
 }
 
-/// One target's rounds.
+/// The rounds of one scenario on one target.
 #[derive(Debug, Serialize)]
 pub(crate) struct TargetResult {
     pub(crate) name: String,
@@ -48,7 +49,7 @@ pub(crate) struct TargetResult {
     pub(crate) rounds: Vec<Round>,
 }
 
-/// One run: its report, or why there is none; a run that broke off has both.
+/// One run: its report, or the reason why there is none. An aborted run has both.
 #[derive(Debug, Serialize)]
 pub(crate) struct Round {
     pub(crate) report: Option<RunReport>,
@@ -56,7 +57,7 @@ pub(crate) struct Round {
 }
 
 impl TargetResult {
-    /// The reports of rounds that were carried through.
+    /// Returns each round's report, with `None` for the rounds that failed.
     pub(crate) fn whole_rounds(&self) -> Vec<Option<&RunReport>> {
         let whole = |round: &'_ Round| round.failure.is_none();
         self.rounds
@@ -65,7 +66,7 @@ impl TargetResult {
             .collect()
     }
 
-    /// Each different reason why rounds failed, and how many did.
+    /// Returns each distinct failure reason, with the number of rounds that it affected.
     pub(crate) fn failures(&self) -> Vec<(String, usize)> {
         let mut failures: Vec<(String, usize)> = Vec::new();
         for reason in self
@@ -94,7 +95,7 @@ impl Comparison {
 /// Runs every scenario on every target.
 ///
 /// # Errors
-/// A scenario is unknown or ill-formed; found before anything is run.
+/// A scenario is unknown or invalid. This is checked before anything runs.
 pub(crate) async fn compare(
     options: &CompareOptions,
     interrupt: &mut Interrupt,
@@ -144,7 +145,7 @@ async fn compare_one(
     let mut random = Random::from_time();
     for round in 1..=options.rounds {
         for (target, result) in options.targets.iter().zip(&mut results) {
-            // What was measured so far is still worth a table.
+            // Stop, but still report what was measured so far.
             if interrupt.came() {
                 break;
             }

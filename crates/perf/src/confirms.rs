@@ -1,20 +1,22 @@
-//! Which publishes of a channel await their confirm, and since when.
+//! Tracks a channel's unconfirmed publishes and their publish times.
 //!
-//! A ring of publish times, one slot per delivery tag; confirms may come one by one, in any order,
-//! or for all up to a tag. Knows nothing of frames; allocates once.
+//! The times are kept in a ring buffer with one slot per delivery tag, which is allocated once.
+//! Confirms may arrive singly, in any order, or for all tags up to a given one.
 
-/// The widest window that can be asked for.
+/// The largest supported confirm window.
 pub(crate) const CONFIRM_WINDOW_MAX: u32 = 1_000_000;
 
-/// Slots per message of the window: how far one late confirm lets the others run ahead.
+/// Ring slots per message of the window. This bounds how far publishing can run ahead of one late
+/// confirm.
 const SLOTS_PER_MESSAGE: u64 = 4;
 const SLOTS_MIN: u64 = 1_024;
 const SETTLED: u64 = 0;
 
-/// The publishes that await their confirm.
+/// The unconfirmed publishes of one channel.
 #[derive(Debug)]
 pub(crate) struct ConfirmWindow {
-    /// Publish time by tag modulo its length, a power of two; [`SETTLED`] where none is awaited.
+    /// Publish times, indexed by tag modulo the length, which is a power of two. A slot that awaits
+    /// no confirm holds [`SETTLED`].
     published_ns: Box<[u64]>,
     window: u64,
     open: u64,
@@ -24,7 +26,7 @@ pub(crate) struct ConfirmWindow {
     next_tag: u64,
 }
 
-/// The broker confirmed what it should not have.
+/// An invalid confirm from the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConfirmFault {
     #[error("the broker confirmed publish {tag}, but the last publish was {published}")]
@@ -48,17 +50,17 @@ impl ConfirmWindow {
         }
     }
 
-    /// Whether one more may be published.
+    /// Returns whether another message may be published.
     pub(crate) fn has_room(&self) -> bool {
         self.open < self.window && self.next_tag - self.lowest < self.published_ns.len() as u64
     }
 
-    /// How many await their confirm.
+    /// Returns the number of unconfirmed publishes.
     pub(crate) fn open(&self) -> u64 {
         self.open
     }
 
-    /// Notes a publish; its tags count from 1 as the broker's do.
+    /// Records a publish. Tags count from 1, as the broker's do.
     pub(crate) fn published(&mut self, at_ns: u64) {
         let slot = self.slot(self.next_tag);
         self.published_ns[slot] = at_ns.max(SETTLED + 1);
@@ -66,8 +68,8 @@ impl ConfirmWindow {
         self.open += 1;
     }
 
-    /// Settles a tag, or all up to it, and calls `settled` with tag and publish time of each.
-    /// Tag 0 with `multiple` means all.
+    /// Settles a tag or, with `multiple`, all tags up to it, and calls `settled` with the tag and
+    /// publish time of each. Tag 0 with `multiple` means all.
     pub(crate) fn settle(
         &mut self,
         tag: u64,
@@ -91,7 +93,7 @@ impl ConfirmWindow {
         Ok(())
     }
 
-    /// The tags that await their confirm.
+    /// Returns the tags of the unconfirmed publishes.
     pub(crate) fn open_tags(&self) -> impl Iterator<Item = u64> + '_ {
         (self.lowest..self.next_tag).filter(|tag| self.published_ns[self.slot(*tag)] != SETTLED)
     }

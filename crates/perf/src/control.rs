@@ -1,24 +1,24 @@
-//! What the run tells its connections: when to begin, when to stop.
+//! The directives with which a run starts and stops its connections.
 
-/// To all producers, or to all consumers.
+/// A directive to all producers or to all consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// Everything is set up; wait.
+    /// Setup is complete; do not start yet.
     Wait,
     Go {
-        /// The moment of the order, monotonic nanoseconds: rate limits count from it.
+        /// When the directive was given, in monotonic nanoseconds. Rate limits count from it.
         since_ns: u64,
     },
-    /// Publish no more, or settle what was received; then close.
+    /// Stop publishing, or settle what was received, and then close the channel.
     Stop,
 }
 
-/// The orders in force.
+/// The current directives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Orders {
     pub(crate) publish: Order,
     pub(crate) consume: Order,
-    /// Leave everything as it is and drop the socket.
+    /// Drop the socket immediately, without settling or closing anything.
     pub(crate) abandon: bool,
 }
 

@@ -1,9 +1,10 @@
-//! What a broker's disk holds against what lives in its queues, second by second, under loads that pin
-//! old messages: the five programs of record, on several brokers in turn.
+//! The `disk` command: compares a broker's disk usage with the size of its live messages, once per
+//! second, under workloads that keep old messages unacknowledged. Each workload, called a
+//! *program*, runs on the brokers in turn.
 //!
-//! The bound that is judged: the journal's cap, twice what lives, and a segment for each queue. A live
-//! message counts with what any log must keep beside its body. Knows folders and counts; not what a
-//! broker keeps in its files.
+//! Disk usage must stay within a bound: the journal's cap, plus twice the live bytes, plus one
+//! segment per queue. A live message counts with the overhead that any log needs beside its body.
+//! Only directory sizes and message counts are used, never a broker's file format.
 
 use serde::Serialize;
 
@@ -15,7 +16,7 @@ use crate::random::Random;
 use crate::run::run;
 use crate::scenario::{Scenario, ScenarioFault};
 
-/// The programs of record, by the names of their scenarios.
+/// The names of the scenarios that run by default.
 pub(crate) const PROGRAMS: &[&str] = &[
     "disk-stuck-200",
     "disk-stuck-depth",
@@ -24,13 +25,13 @@ pub(crate) const PROGRAMS: &[&str] = &[
     "disk-fanout",
 ];
 
-/// Bytes that a live message takes beyond its body: name, properties, header and footer entry.
+/// The bytes that a live message needs beyond its body: name, properties, header and footer entry.
 const OVERHEAD_BYTES: u64 = 96;
 const MEBIBYTE: f64 = 1_048_576.0;
-/// Rows of a table; every sample is judged, these are shown.
+/// The approximate number of rows in a table. All samples are checked, including those not shown.
 const ROWS_MAX: usize = 12;
 
-/// One program on one broker.
+/// The result of one program on one broker.
 #[derive(Debug, Serialize)]
 pub(crate) struct DiskRecord {
     pub(crate) program: String,
@@ -38,13 +39,14 @@ pub(crate) struct DiskRecord {
     pub(crate) flags: String,
     pub(crate) target: String,
     pub(crate) broker: String,
-    /// Whether this broker is judged by the bound: the first one is, the others stand beside it.
+    /// Whether the bound applies to this broker. It applies to the first; the others are shown for
+    /// comparison.
     pub(crate) judged: bool,
     pub(crate) samples: Vec<DiskSample>,
     pub(crate) failure: Option<String>,
 }
 
-/// One look at the folder.
+/// One measurement of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct DiskSample {
     pub(crate) at_seconds: f64,
@@ -56,20 +58,20 @@ pub(crate) struct DiskSample {
 }
 
 impl DiskSample {
-    /// The disk as a part of what it may be.
+    /// Returns the disk usage as a fraction of the bound.
     pub(crate) fn share(&self) -> f64 {
         self.disk_bytes as f64 / self.bound_bytes.max(1) as f64
     }
 }
 
 impl DiskRecord {
-    /// The sample that came closest to the bound, or went furthest beyond it.
+    /// Returns the sample with the highest usage relative to the bound.
     pub(crate) fn worst(&self) -> Option<&DiskSample> {
         let shares = self.samples.iter();
         shares.max_by(|one, other| one.share().total_cmp(&other.share()))
     }
 
-    /// Whether the broker was to keep to the bound and was seen to.
+    /// Returns whether the bound applies to this broker and was exceeded or could not be measured.
     pub(crate) fn is_broken(&self) -> bool {
         let within = self.worst().is_some_and(|worst| worst.share() <= 1.0);
         self.judged && !within
@@ -88,7 +90,7 @@ impl DiskRecord {
         })
     }
 
-    /// The table of one program on one broker.
+    /// Formats the result as a table.
     pub(crate) fn text(&self) -> String {
         let mut lines = vec![format!("{}: {}", self.program, self.about)];
         lines.push(format!(
@@ -126,7 +128,7 @@ fn row(name: &str, sample: &DiskSample) -> String {
     .to_owned()
 }
 
-/// What does not change while a program runs.
+/// The inputs to the bound that are constant while a program runs.
 struct Bound {
     fixed_bytes: u64,
     body_bytes: u64,
@@ -135,7 +137,7 @@ struct Bound {
 /// Runs the programs on every broker.
 ///
 /// # Errors
-/// A program is unknown or ill-formed; found before anything is run.
+/// A program is unknown or invalid. This is checked before anything runs.
 pub(crate) async fn measure(
     options: &DiskOptions,
     interrupt: &mut Interrupt,

@@ -1,7 +1,8 @@
-//! The loop of one connection: pump its roles, move bytes, hand out frames, count.
+//! The event loop of one connection. Each iteration, or *turn*, lets the connection's roles produce
+//! frames, does the socket I/O, dispatches received frames and updates the counters.
 //!
-//! One task does all for its connection, so nothing is shared per message. Between turns it is
-//! woken by the socket, by an exact alarm, by the heartbeat, or by a change of orders.
+//! One task does all the work for its connection, so no state is shared per message. Between turns
+//! it waits for the socket, the precise timer, the heartbeat tick or a change of directives.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -21,9 +22,9 @@ use crate::stats::{LiveCounts, Tally};
 
 pub(crate) struct Driver {
     connection: Connection,
-    /// The role at place `i` uses channel `i + 1`.
+    /// The role at index `i` uses channel `i + 1`.
     roles: Vec<Role>,
-    /// Which role may publish first in the next write.
+    /// The index of the role that publishes first in the next write. It rotates for fairness.
     first: usize,
     write_batch: u32,
     blocked: bool,
@@ -35,7 +36,7 @@ pub(crate) struct Driver {
     heartbeat: Option<Interval>,
 }
 
-/// What a connection's loop leaves behind.
+/// The results of a connection's loop.
 pub(crate) struct Outcome {
     pub(crate) tally: Tally,
     pub(crate) published: Vec<PublishRecord>,
@@ -44,7 +45,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// Of a connection that did not get as far as its loop.
+    /// Returns the outcome of a connection that failed before its loop started.
     pub(crate) fn failed(tally: Tally, fault: ClientFault) -> Self {
         Self {
             tally,
@@ -55,7 +56,7 @@ impl Outcome {
     }
 }
 
-/// Why a turn begins.
+/// The event that starts a turn.
 enum Woken {
     Bytes,
     Alarm,
@@ -93,13 +94,13 @@ impl Driver {
         }
     }
 
-    /// Runs until every role is done, the orders say to leave, or something breaks.
+    /// Runs until every role is done, the connection is abandoned, or an error occurs.
     pub(crate) async fn run(mut self) -> Outcome {
         let fault = self.turns().await.err();
         self.live.publish(&self.tally.counts);
         let abandoned = self.orders_in_force.abandon;
         if fault.is_none() && !abandoned {
-            // Every role closed its channel in peace; how the connection ends changes no figure.
+            // Every role has closed its channel cleanly, so a failed close affects no result.
             let _courtesy = self.connection.close().await;
         }
         let mut published = Vec::new();
@@ -137,8 +138,8 @@ impl Driver {
         if self.orders.has_changed().unwrap_or(false) {
             self.orders_in_force = *self.orders.borrow_and_update();
         }
-        // A write in flight must be out before the next publishes are gathered: else one write
-        // would carry more of them than was asked for.
+        // The previous write must finish before more publishes are added. Otherwise one write could
+        // carry more of them than `--write-batch` allows.
         let may_publish = self.connection.is_flushed();
         let mut wake_ns: Option<u64> = None;
         let mut turn = Turn {
@@ -161,7 +162,7 @@ impl Driver {
         wake_ns
     }
 
-    /// Waits for the first reason to begin a turn. Moves bytes at once if it can.
+    /// Waits for the event that starts the next turn. Returns immediately if I/O is possible.
     async fn wait(&mut self, wake_ns: Option<u64>) -> Result<Woken, ClientFault> {
         let may_read = !self.roles.iter().any(Role::is_full);
         let connection = &mut self.connection;
@@ -190,7 +191,7 @@ impl Driver {
             woken = poll_fn(wake_up(connection, may_read, alarm, heartbeat.as_mut())) => woken,
             changed = orders.changed() => {
                 *orders_in_force = *orders.borrow_and_update();
-                // Without anybody to give orders there is nobody to work for.
+                // If the sender is gone, the run is over.
                 orders_in_force.abandon |= changed.is_err();
                 Ok(Woken::Orders)
             }
@@ -232,7 +233,7 @@ impl Driver {
     }
 }
 
-/// Polls everything that can wake a connection but the orders.
+/// Polls every wake-up source except the directives.
 fn wake_up<'a>(
     connection: &'a mut Connection,
     may_read: bool,

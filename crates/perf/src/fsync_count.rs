@@ -1,33 +1,36 @@
-//! How often a process tells the kernel to bring data to the disk: fsync, fdatasync and their kin.
+//! Counts a process's calls to `fsync`, `fdatasync` and related system calls.
 //!
-//! /proc does not count them, and brokers count them differently or not at all. The kernel's
-//! tracing does, for every broker alike: one private tracing instance with a small ring of events
-//! of this process's threads, whose statistics are read and whose events nobody reads.
+//! `/proc` does not count them, and brokers count them differently or not at all. Kernel tracing
+//! counts them in the same way for every broker. This module creates a private tracefs instance
+//! with a small ring buffer for the process's threads, and reads only the buffer's statistics, not
+//! its events.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Where the kernel's tracing is mounted.
+/// The possible mount points of tracefs.
 const TRACING: [&str; 2] = ["/sys/kernel/tracing", "/sys/kernel/debug/tracing"];
-/// The calls that count. What a kernel does not have is left out.
+/// The system calls that are counted. Optional ones that the kernel lacks are skipped.
 const CALLS: [&str; 4] = ["fsync", "fdatasync", "syncfs", "sync_file_range"];
-/// The two without which a count would mean nothing.
+/// The number of leading entries of [`CALLS`] that are required for a meaningful count.
 const CALLS_NEEDED: usize = 2;
-/// Of the ring of each processor: events beyond it are counted as overrun, which is just as good.
+/// The ring buffer size per CPU. It can be small, because overwritten events are still counted as
+/// overruns.
 const RING_KIB: &str = "8";
 
-/// Counts the syncs of one process from its making on; gone without a trace when dropped.
+/// Counts the syncs of one process from the counter's creation. Dropping it removes the tracing
+/// instance.
 #[derive(Debug)]
 pub(crate) struct SyncCounter {
     instance: PathBuf,
 }
 
 impl SyncCounter {
-    /// Starts to count.
+    /// Starts counting.
     ///
     /// # Errors
-    /// Words for people why this machine cannot tell.
+    /// Returns a message that explains why syncs cannot be counted on this system.
     pub(crate) fn start(pid: u32) -> Result<Self, String> {
         let tracing = TRACING.iter().map(Path::new);
         let found = tracing
@@ -52,7 +55,7 @@ impl SyncCounter {
         fs::create_dir(&counter.instance)?;
         counter.write("buffer_size_kb", RING_KIB)?;
         counter.write("set_event_pid", &threads.join(" "))?;
-        // Threads that these begin are watched as well.
+        // Also trace the threads that these threads create.
         counter.write("options/event-fork", "1")?;
         for (at, call) in CALLS.iter().enumerate() {
             let enabled = counter.write(&format!("events/syscalls/sys_enter_{call}/enable"), "1");
@@ -63,7 +66,7 @@ impl SyncCounter {
         Ok(counter)
     }
 
-    /// The syncs so far; none when the kernel does not tell any more.
+    /// Returns the number of syncs so far; `None` if the statistics can no longer be read.
     pub(crate) fn count(&self) -> Option<u64> {
         let processors = fs::read_dir(self.instance.join("per_cpu")).ok()?;
         let mut count = 0;
@@ -80,13 +83,13 @@ impl SyncCounter {
 
 impl Drop for SyncCounter {
     fn drop(&mut self) {
-        // What cannot be switched off goes with the instance.
+        // If disabling fails, removing the instance disables the events anyway.
         let _ = self.write("events/enable", "0");
         let _ = fs::remove_dir(&self.instance);
     }
 }
 
-/// Events that a ring has seen: those in it, and those that had no room.
+/// Returns the number of events that a ring buffer has seen: buffered, overwritten and dropped.
 fn events(stats: &str) -> u64 {
     ["entries:", "overrun:", "dropped events:"]
         .iter()
@@ -116,7 +119,7 @@ mod tests {
     fn the_syncs_of_this_process_are_counted_where_the_kernel_tells_them() {
         let counter = match SyncCounter::start(std::process::id()) {
             Ok(counter) => counter,
-            // Not every machine lets its tests look; then there must be a reason in words.
+            // Tracing is not available everywhere. The error must then say so.
             Err(why) => return assert!(why.contains("tracing"), "{why}"),
         };
         let file = tempfile::tempfile().expect("a file");

@@ -1,4 +1,4 @@
-//! On what machine, and by what tool, figures were taken: without it they mean nothing.
+//! Describes the machine on which a measurement was taken, so that its results can be interpreted.
 
 use std::fs;
 
@@ -10,8 +10,7 @@ pub(crate) struct Machine {
     pub(crate) cores: usize,
     pub(crate) memory_bytes: u64,
     pub(crate) kernel: String,
-    /// Processes waiting to run, on average over the last minute, before we came: what else was
-    /// going on.
+    /// The one-minute load average before the run, which shows what else was running.
     pub(crate) load_before: String,
 }
 

@@ -1,8 +1,8 @@
-//! The user's Ctrl-C, as many times as it comes.
+//! Receives Ctrl-C and termination signals, including repeated ones.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Interrupts and termination requests; without signals in a process that cannot have any.
+/// Listens for SIGINT and SIGTERM. If a handler cannot be installed, that signal is never reported.
 pub(crate) struct Interrupt {
     interrupts: Option<Signal>,
     terminations: Option<Signal>,
@@ -18,7 +18,7 @@ impl Interrupt {
         }
     }
 
-    /// Returns once per signal.
+    /// Waits for the next signal.
     pub(crate) async fn wait(&mut self) {
         tokio::select! {
             () = next(&mut self.interrupts) => {}
@@ -27,7 +27,7 @@ impl Interrupt {
         self.came = true;
     }
 
-    /// Whether any came so far.
+    /// Returns whether `wait` has seen a signal.
     pub(crate) fn came(&self) -> bool {
         self.came
     }

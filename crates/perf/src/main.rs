@@ -1,16 +1,16 @@
-//! `sluicemq-perf`: the load tool for SluiceMQ and every other AMQP 0-9-1 broker.
+//! `sluicemq-perf`: a load generator for SluiceMQ and any other AMQP 0-9-1 broker.
 //!
-//! | part | files, in reading order |
+//! | Part | Modules, in reading order |
 //! |---|---|
-//! | what was asked for | `options`, `uri`, `arguments`, `scenario` |
-//! | one connection | `client`, `driver`, `roles`, `control` |
-//! | one message | `body`, `pacing`, `confirms`, `verify` |
-//! | one run | `plan`, `topology`, `workers`, `phases`, `churn`, `run` |
-//! | many runs | `compare`, `disk`, `soak` |
-//! | what came of it | `stats`, `process`, `fsync_count`, `host`, `progress`, `report` |
+//! | Command line | `options`, `uri`, `arguments`, `scenario` |
+//! | One connection | `client`, `driver`, `roles`, `control` |
+//! | One message | `body`, `pacing`, `confirms`, `verify` |
+//! | One run | `plan`, `topology`, `workers`, `phases`, `churn`, `run` |
+//! | Many runs | `compare`, `disk`, `soak` |
+//! | Results | `stats`, `process`, `fsync_count`, `host`, `progress`, `report` |
 //!
-//! Knows the wire (`amqp`) and nothing of our broker's inside: what it measures, it measures alike
-//! on every broker.
+//! The tool depends only on the wire protocol (`amqp`) and not on SluiceMQ's internals, so it
+//! measures every broker in the same way.
 
 mod arguments;
 mod body;
@@ -53,9 +53,9 @@ use phases::Watched;
 use progress::Progress;
 use run::RunSpec;
 
-/// Messages were lost, duplicated, reordered or changed.
+/// A check failed: for example, messages were lost, duplicated, reordered or corrupted.
 const EXIT_FINDINGS: u8 = 1;
-/// The load could not be run, or broke off.
+/// The workload could not start, or was aborted.
 const EXIT_FAULT: u8 = 2;
 
 fn main() -> ExitCode {
@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     })
 }
 
-/// Carries out a command on as many threads as were asked for.
+/// Runs a command on a Tokio runtime with the requested number of threads.
 fn in_runtime(
     threads: u32,
     command: impl Future<Output = anyhow::Result<ExitCode>>,
@@ -178,7 +178,7 @@ async fn soak_command(options: SoakOptions) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The command line as it was given, for the report; passwords in addresses left out.
+/// Returns the command line for the report, with the credentials removed from URIs.
 fn flags() -> String {
     let words: Vec<String> = std::env::args().skip(1).map(without_password).collect();
     words.join(" ")

@@ -1,4 +1,6 @@
-//! The command line: one struct per group of flags, and what may not be combined.
+//! The command line: one struct per group of flags, and the checks for conflicting flags.
+//!
+//! Doc comments on clap arguments and subcommands are the help text.
 
 mod load;
 mod target;

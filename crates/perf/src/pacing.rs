@@ -1,15 +1,16 @@
-//! When the next message is due under a rate limit. Pure: time is an argument.
+//! Schedules publishes under a rate limit. The current time is passed in.
 //!
-//! Due times lie on a fixed grid from the start on. A producer that fell behind catches up, and
-//! each message bears the time it was due, not the time it left: waiting behind a slow broker is
-//! part of its latency (else a stalled broker would be measured by few, lucky messages).
+//! Messages are due at fixed intervals from the start, and a producer that falls behind catches up.
+//! Each message is stamped with the time it was due, not the time it was sent, so waiting for a
+//! slow broker counts as latency. This avoids coordinated omission, in which a stalled broker is
+//! measured only by the few messages that got through.
 
 use crate::clock::NS_PER_SECOND;
 
-/// The shortest sleep, so that high rates wake the tool for bundles and not for each message.
+/// The shortest sleep, so that high rates wake the task once per batch and not for each message.
 pub(crate) const SLEEP_NS_MIN: u64 = 50_000;
 
-/// The grid of due times.
+/// The schedule of one producer.
 #[derive(Clone, Debug)]
 pub(crate) struct Pacing {
     start_ns: u64,
@@ -18,7 +19,7 @@ pub(crate) struct Pacing {
 }
 
 impl Pacing {
-    /// The first message is due at the start.
+    /// Creates a schedule whose first message is due at `start_ns`.
     pub(crate) fn new(start_ns: u64, rate_per_second: f64) -> Self {
         Self {
             start_ns,
@@ -27,13 +28,13 @@ impl Pacing {
         }
     }
 
-    /// When the next message is due.
+    /// Returns when the next message is due.
     pub(crate) fn due_ns(&self) -> u64 {
         let offset_ns = self.taken as f64 * NS_PER_SECOND as f64 / self.rate_per_second;
         self.start_ns.saturating_add(offset_ns as u64)
     }
 
-    /// Takes the next message if it is due, and tells the time it was due.
+    /// If the next message is due, advances the schedule and returns the time it was due.
     pub(crate) fn take(&mut self, now_ns: u64) -> Option<u64> {
         let due_ns = self.due_ns();
         if due_ns > now_ns {
@@ -43,7 +44,7 @@ impl Pacing {
         Some(due_ns)
     }
 
-    /// When to look again.
+    /// Returns when the producer should wake up next.
     pub(crate) fn wake_ns(&self, now_ns: u64) -> u64 {
         self.due_ns().max(now_ns.saturating_add(SLEEP_NS_MIN))
     }

@@ -1,5 +1,5 @@
-//! Carries a run through its course: hands the clock and the counts to the rule book, its orders
-//! to the connections, and takes a sample every second.
+//! Drives a run through its phases. It feeds the time and the counters to the state machine, sends
+//! the resulting directives to the connections, and takes a sample every second.
 
 mod state_machine;
 
@@ -23,42 +23,42 @@ use crate::workers::Crew;
 use state_machine::Steps;
 pub(crate) use state_machine::{Drain, Schedule};
 
-/// How often the rule book is asked, for few and for many connections.
+/// How often the state machine is stepped, with few and with many connections.
 const STEP_EVERY: Duration = Duration::from_millis(5);
 const STEP_EVERY_CROWDED: Duration = Duration::from_millis(25);
 const CROWD: usize = 200;
-/// Seconds that are kept one by one in the report.
+/// The most per-second samples that the report keeps.
 const SECONDS_MAX: usize = 100_000;
 
-/// The broker's process and folder.
+/// The broker's process and data directory, if they are to be measured.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watched {
     pub(crate) pid: Option<u32>,
     pub(crate) data_dir: Option<PathBuf>,
 }
 
-/// One second of a run.
+/// The measurements of one second of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Second {
-    /// Since publishing began.
+    /// Seconds since publishing began.
     pub(crate) at_seconds: f64,
     pub(crate) publish_rate: f64,
     pub(crate) confirm_rate: f64,
     pub(crate) consume_rate: f64,
-    /// Rounds of a churn.
+    /// Churn rounds per second.
     pub(crate) churn_rate: f64,
-    /// Of one core; only with --pid.
+    /// As a percentage of one core; only with `--pid`.
     pub(crate) broker_cpu_percent: Option<f64>,
     pub(crate) broker_rss_bytes: Option<u64>,
-    /// Published so far.
+    /// Messages published so far.
     pub(crate) published: u64,
-    /// Messages that queues hold, those that are out and not acknowledged among them.
+    /// Messages in the queues, including unacknowledged ones.
     pub(crate) live_messages: u64,
-    /// The broker's folder; only with --data-dir.
+    /// The size of the data directory; only with `--data-dir`.
     pub(crate) disk_bytes: Option<u64>,
 }
 
-/// What a course leaves behind.
+/// The raw results of a run.
 pub(crate) struct CourseRecord {
     pub(crate) publish_began_ns: u64,
     pub(crate) consume_began_ns: u64,
@@ -67,10 +67,10 @@ pub(crate) struct CourseRecord {
     pub(crate) drain: Drain,
     pub(crate) stalled: bool,
     pub(crate) outcomes: Vec<Outcome>,
-    /// The first fault of any connection.
+    /// The first error of any connection.
     pub(crate) fault: Option<ClientFault>,
     pub(crate) broker: Option<(ProcessSample, ProcessSample)>,
-    /// The most of all samples, which are a second apart.
+    /// The largest RSS among the per-second samples.
     pub(crate) broker_rss_peak_bytes: u64,
     pub(crate) tool: Option<(ProcessSample, ProcessSample)>,
 }
@@ -83,11 +83,11 @@ struct Course<'a> {
     progress: &'a mut Progress,
     record: CourseRecord,
     last_second: (u64, Counts, Option<ProcessSample>),
-    /// How many queues get each message.
+    /// How many queues receive each message.
     copies: u64,
 }
 
-/// Runs the crew until it is done.
+/// Steps the run until all workers have finished.
 pub(crate) async fn run(
     crew: Crew,
     orders: watch::Sender<Orders>,
@@ -163,7 +163,7 @@ impl Course<'_> {
 
     fn take(&mut self, mut outcome: Outcome) {
         if let Some(fault) = outcome.fault.take() {
-            // The others would wait for ever for what this connection does no longer.
+            // Abort the run: the other connections would wait forever for this one.
             self.record.fault.get_or_insert(fault);
             self.orders.send_modify(|orders| orders.abandon = true);
         }
@@ -247,7 +247,7 @@ impl Course<'_> {
     }
 }
 
-/// The broker's process, if one was named and lives.
+/// Samples the broker's process, if `--pid` was given and the process exists.
 fn sample(watched: &Watched) -> Option<ProcessSample> {
     watched.pid.and_then(|pid| process::sample(pid).ok())
 }

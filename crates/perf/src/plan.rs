@@ -1,20 +1,19 @@
-//! Who does what: queues shared out among producers and consumers, and these among connections.
-//! Pure arithmetic; opens nothing.
+//! Assigns queues to producers and consumers. Does no I/O.
 
 use crate::options::LoadOptions;
 use crate::verify::Share;
 
-/// The whole load, spelled out.
+/// The assignment of queues for a whole run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) queues: Vec<String>,
-    /// Each producer's targets, served in turn.
+    /// Each producer's targets, which it uses round-robin.
     pub(crate) producers: Vec<Vec<PublishTarget>>,
-    /// The queues of each consumer, by number.
+    /// The indexes of each consumer's queues.
     pub(crate) consumers: Vec<Vec<u32>>,
-    /// Which messages each queue gets.
+    /// For each queue, the messages of each producer that it receives.
     pub(crate) shares: Vec<Vec<Share>>,
-    /// How many queues get each message.
+    /// How many queues receive each message.
     pub(crate) copies: u64,
 }
 
@@ -66,14 +65,15 @@ impl Plan {
         }
     }
 
-    /// A total split evenly among the producers; the first ones take what does not divide.
+    /// Returns a producer's part of a total that is split evenly. The first producers take the
+    /// remainder.
     pub(crate) fn quota(&self, total: u64, producer: usize) -> u64 {
         let producers = self.producers.len().max(1) as u64;
         total / producers + u64::from((producer as u64) < total % producers)
     }
 }
 
-/// Every queue has a worker, and every worker has a queue, whichever are more.
+/// Returns each worker's queues, so that every queue has a worker and every worker has a queue.
 fn share_out(queues: usize, workers: usize) -> Vec<Vec<u32>> {
     let queues_of = |worker: usize| {
         if workers >= queues {

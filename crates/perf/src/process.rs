@@ -1,6 +1,7 @@
-//! What the kernel tells of a process and a folder: CPU time, memory, system calls, disk.
+//! Measures a process's CPU time, memory and I/O system calls from `/proc`, and a directory's size.
 //!
-//! The only reader of the broker's data folder. Counts of fsync are not in /proc: see `fsync_count`.
+//! No other module reads the broker's data directory. `/proc` has no fsync counts; see
+//! `fsync_count`.
 
 use std::fs;
 use std::io;
@@ -9,23 +10,23 @@ use std::path::Path;
 
 use serde::Serialize;
 
-/// Where /proc stands; another folder in tests.
+/// The mount point of procfs.
 const PROC: &str = "/proc";
-/// Size of the blocks that file metadata counts in.
+/// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 const FOLDER_DEPTH_MAX: u32 = 64;
 
-/// A process at one moment.
+/// A process's resource usage at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct ProcessSample {
     /// User and system time of all its threads so far.
     pub(crate) cpu_seconds: f64,
     pub(crate) rss_bytes: u64,
-    /// Absent where the kernel does not let us read them.
+    /// `None` if the kernel does not permit reading them.
     pub(crate) io: Option<IoCounts>,
 }
 
-/// System calls and bytes so far.
+/// Cumulative I/O system calls and bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct IoCounts {
     pub(crate) read_calls: u64,
@@ -44,15 +45,15 @@ impl IoCounts {
     }
 }
 
-/// Looks at a process.
+/// Samples a process.
 ///
 /// # Errors
-/// There is none with this number.
+/// The process does not exist.
 pub(crate) fn sample(pid: u32) -> io::Result<ProcessSample> {
     sample_in(&Path::new(PROC).join(pid.to_string()))
 }
 
-/// Looks at ourselves.
+/// Samples this process.
 pub(crate) fn sample_self() -> io::Result<ProcessSample> {
     sample_in(&Path::new(PROC).join("self"))
 }
@@ -69,7 +70,8 @@ fn sample_in(folder: &Path) -> io::Result<ProcessSample> {
     })
 }
 
-/// User and system time; they are fields 14 and 15, and field 2 may hold blanks and brackets.
+/// Returns user plus system time. They are fields 14 and 15, and field 2 (the name) may contain
+/// spaces and parentheses.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     let mut fields = behind_name.split_whitespace().skip(11);
@@ -98,11 +100,11 @@ fn number_behind(text: &str, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Bytes that a folder takes on disk, holes not counted. Files that vanish meanwhile are left
-/// out: a broker deletes files while it runs.
+/// Returns the bytes that a directory occupies on disk, excluding holes. Files that disappear
+/// during the scan are skipped, because a running broker deletes files.
 ///
 /// # Errors
-/// The folder itself cannot be read.
+/// The directory itself cannot be read.
 pub(crate) fn folder_bytes(folder: &Path) -> io::Result<u64> {
     folder_bytes_within(folder, FOLDER_DEPTH_MAX)
 }
@@ -116,7 +118,7 @@ fn folder_bytes_within(folder: &Path, depth: u32) -> io::Result<u64> {
         };
         let taken = metadata.blocks() * BLOCK_BYTES;
         if !metadata.is_dir() {
-            // A broker may give a file a second name for a while: each counts for its part.
+            // A broker may hard-link a file temporarily, so each link counts only for its share.
             bytes += taken / metadata.nlink().max(1);
             continue;
         }

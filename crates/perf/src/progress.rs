@@ -1,5 +1,5 @@
-//! What the user sees while a load runs: one line that changes on a terminal, plain lines
-//! elsewhere. Goes to standard error, so that results stay alone on standard output.
+//! Progress output during a run: one updating line on a terminal, and one line per update
+//! otherwise. It goes to standard error, so that standard output has only the results.
 
 use std::io::{IsTerminal, Write};
 
@@ -35,7 +35,7 @@ impl Progress {
         }
     }
 
-    /// What stands in front of each line from here on.
+    /// Sets the prefix of the following lines.
     pub(crate) fn label(&mut self, label: impl Into<String>) {
         self.label = label.into();
     }
@@ -43,7 +43,7 @@ impl Progress {
     pub(crate) fn second(&mut self, second: &Second, counts: &Counts) {
         let line = line(&self.label, second, counts);
         let mut stderr = std::io::stderr().lock();
-        // Nobody reading the progress is no reason to end the run.
+        // A failure to write progress must not end the run.
         let _unread = match self.form {
             Form::ChangingLine => {
                 self.line_open = true;
@@ -53,13 +53,13 @@ impl Progress {
         };
     }
 
-    /// A whole line of its own.
+    /// Prints a message on a line of its own.
     pub(crate) fn say(&mut self, text: &str) {
         self.end();
         let _unread = writeln!(std::io::stderr().lock(), "{text}");
     }
 
-    /// Ends a line that would change on.
+    /// Terminates the updating line, if there is one.
     pub(crate) fn end(&mut self) {
         if std::mem::take(&mut self.line_open) {
             let _unread = writeln!(std::io::stderr().lock());

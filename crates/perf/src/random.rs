@@ -1,8 +1,9 @@
-//! A small seeded generator for sizes, bodies and the soak's choices.
+//! A small seeded random number generator for sizes, bodies and the choices of a soak test.
 //!
-//! Equal seeds give equal choices, so a soak can be repeated by its seed. Not for secrets.
+//! The same seed gives the same choices, so a soak test can be repeated. It is not
+//! cryptographically secure.
 
-/// SplitMix64: one multiplication chain per number, every seed is a good one.
+/// SplitMix64: one multiplication chain per number, and no weak seeds.
 #[derive(Clone, Debug)]
 pub(crate) struct Random {
     state: u64,
@@ -13,7 +14,8 @@ impl Random {
         Self { state: seed }
     }
 
-    /// A generator whose seed nobody can repeat, for run marks.
+    /// Seeds a generator from the time and the process id, for values that must differ between
+    /// runs.
     pub(crate) fn from_time() -> Self {
         let since_epoch = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
@@ -29,13 +31,13 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number of `low..=high`.
+    /// Returns a number in `low..=high`.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         let span = high.saturating_sub(low).saturating_add(1);
         low + self.next_u64() % span
     }
 
-    /// True `percent` times of a hundred.
+    /// Returns true with a probability of `percent` in 100.
     pub(crate) fn chance(&mut self, percent: u64) -> bool {
         self.next_u64() % 100 < percent
     }

@@ -1,4 +1,5 @@
-//! The result of a run: every figure under the name that scripts rely on, and as text for people.
+//! The report of a run. Its field names are the JSON keys that scripts rely on; `text` formats it
+//! for reading.
 
 mod text;
 
@@ -14,13 +15,14 @@ use crate::verify::Findings;
 
 pub(crate) use text::run_text;
 
-/// Everything a run found out. Rates are messages a second; times and sizes say their unit.
+/// The results of a run. Rates are messages per second; times and sizes have their unit in their
+/// name.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct RunReport {
     pub(crate) publish_rate: f64,
     pub(crate) confirm_rate: f64,
     pub(crate) consume_rate: f64,
-    /// Publish (or when it was due) to delivery; absent if nothing was timed.
+    /// From the publish, or its scheduled time, to the delivery; `None` if nothing was timed.
     pub(crate) latency_us: Option<Percentiles>,
     pub(crate) confirm_latency_us: Option<Percentiles>,
     pub(crate) published: u64,
@@ -29,14 +31,13 @@ pub(crate) struct RunReport {
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
     pub(crate) reordered: u64,
-    /// Whether `lost`, `duplicated` and `reordered` are the whole truth; if not, `unverified`
-    /// says why.
+    /// Whether `lost`, `duplicated` and `reordered` are complete. If not, `unverified` says why.
     pub(crate) verified: bool,
     pub(crate) unverified: Option<String>,
     pub(crate) corrupted: u64,
-    /// Found in a queue they were not published to.
+    /// Misrouted messages: found in a queue that they were not published to.
     pub(crate) astray: u64,
-    /// Not of this run.
+    /// Messages that this run did not publish.
     pub(crate) foreign: u64,
     /// `queue/producer/sequence` of the first lost messages.
     pub(crate) lost_examples: Vec<String>,
@@ -46,11 +47,11 @@ pub(crate) struct RunReport {
     pub(crate) requeued: u64,
     pub(crate) redelivered: u64,
     pub(crate) empty_gets: u64,
-    /// Times the broker blocked a connection or paused a channel.
+    /// How often the broker blocked a connection or paused a channel.
     pub(crate) holds: u64,
-    /// Published and not consumed when the run was cut short.
+    /// Messages that were published but not yet consumed when the run was cut short.
     pub(crate) undrained: u64,
-    /// Rounds of a churn.
+    /// Completed churn rounds.
     pub(crate) churned: u64,
     pub(crate) churn_rate: f64,
     pub(crate) churn_latency_us: Option<Percentiles>,
@@ -64,43 +65,45 @@ pub(crate) struct RunReport {
     pub(crate) options: String,
     pub(crate) connections: usize,
     pub(crate) seconds: Vec<Second>,
-    /// Why the run broke off.
+    /// Why the run was aborted.
     pub(crate) fault: Option<String>,
 }
 
-/// The broker's identity and cost. What was not asked for or cannot be measured is absent.
+/// The broker's identity and resource usage. Values that were not requested or cannot be measured
+/// are `None`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct BrokerFigures {
     pub(crate) uris: Vec<String>,
     #[serde(flatten)]
     pub(crate) identity: ServerIdentity,
     pub(crate) cpu_seconds: Option<f64>,
-    /// Per delivery that was kept; per publish without consumers; per round of a churn.
+    /// Per consumed message, per publish if nothing was consumed, or per churn round.
     pub(crate) cpu_us_per_message: Option<f64>,
     pub(crate) rss_bytes: Option<u64>,
-    /// The most of the run's samples, a second apart.
+    /// The largest RSS among the per-second samples.
     pub(crate) rss_peak_bytes: Option<u64>,
     pub(crate) io: Option<IoCounts>,
     pub(crate) disk_bytes_before: Option<u64>,
     pub(crate) disk_bytes: Option<u64>,
-    /// fsync, fdatasync and their kin, from the declarations to the end of the drain.
+    /// Calls to `fsync` and related system calls, from the end of the declarations to the end of
+    /// the drain.
     pub(crate) fsyncs: Option<u64>,
-    /// Why they are not known.
+    /// Why `fsyncs` is `None`.
     pub(crate) fsyncs_unknown: Option<String>,
 }
 
-/// What the tool itself cost: if it is near one core per thread, it was the limit.
+/// The load generator's own CPU usage. Near one core per thread, it was the bottleneck.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct ToolFigures {
     pub(crate) version: String,
     pub(crate) threads: u32,
     pub(crate) cpu_seconds: Option<f64>,
     pub(crate) cpu_us_per_message: Option<f64>,
-    /// Of one core.
+    /// As a percentage of one core.
     pub(crate) cpu_percent: Option<f64>,
 }
 
-/// What a report is made from.
+/// The inputs of a report.
 pub(crate) struct Evidence<'a> {
     pub(crate) record: &'a CourseRecord,
     pub(crate) tally: &'a Tally,
@@ -108,7 +111,7 @@ pub(crate) struct Evidence<'a> {
     pub(crate) unanswered: u64,
     pub(crate) findings: Findings,
     pub(crate) queues: &'a [String],
-    /// Why nothing could be verified, known before the run.
+    /// Why verification is impossible, if that was known before the run.
     pub(crate) unverifiable: Option<&'static str>,
     pub(crate) copies: u64,
     pub(crate) broker: BrokerFigures,
@@ -184,7 +187,7 @@ impl RunReport {
         }
     }
 
-    /// Whether messages were lost, duplicated, reordered, changed, or came astray.
+    /// Returns whether messages were lost, duplicated, reordered, corrupted or misrouted.
     pub(crate) fn has_findings(&self) -> bool {
         self.lost + self.duplicated + self.reordered + self.corrupted + self.astray > 0
     }
@@ -227,7 +230,7 @@ impl ToolFigures {
     }
 }
 
-/// How many messages a cost is shared out to.
+/// Returns the number of operations that CPU time is divided by.
 fn work_done(counts: &Counts) -> u64 {
     match (counts.churned, counts.consumed) {
         (0, 0) => counts.published,
@@ -258,7 +261,7 @@ fn unverified(evidence: &Evidence<'_>) -> Option<String> {
     }
 }
 
-/// What should have arrived and had not when waiting ended without a verdict.
+/// Returns how many expected messages had not arrived when the drain timed out or was interrupted.
 fn undrained(evidence: &Evidence<'_>) -> u64 {
     let counts = evidence.tally.counts;
     let waited = matches!(evidence.record.drain, Drain::CutShort | Drain::Interrupted);

@@ -1,5 +1,5 @@
-//! What a channel does: publish or consume. Both are plain state, without sockets or async: the
-//! driver brings frames and time, and sends what they append.
+//! The *role* of a channel: publisher or consumer. Roles are state machines without sockets or
+//! async code. The driver passes them frames and the time, and sends the frames that they append.
 
 pub(crate) mod consumer;
 mod incoming;
@@ -19,12 +19,12 @@ use crate::stats::Tally;
 use consumer::Consumer;
 use publisher::Publisher;
 
-/// One turn of a connection's loop.
+/// The context of one turn, which is one iteration of a connection's loop.
 pub(crate) struct Turn<'a> {
-    /// Read once per turn: after the socket was read, before anything is published.
+    /// The time, taken once per turn: after the socket was read and before anything is published.
     pub(crate) now_ns: u64,
     pub(crate) orders: Orders,
-    /// The broker asked this connection to publish no more for the moment.
+    /// Whether the broker has blocked this connection with `connection.blocked`.
     pub(crate) blocked: bool,
     /// How many more publishes may go into this write.
     pub(crate) publishes_left: u32,
@@ -33,15 +33,15 @@ pub(crate) struct Turn<'a> {
     pub(crate) tally: &'a mut Tally,
 }
 
-/// The user of one channel.
+/// The publisher or consumer on one channel.
 pub(crate) enum Role {
     Publisher(Box<Publisher>),
     Consumer(Box<Consumer>),
 }
 
 impl Role {
-    /// Does what can be done without hearing from the broker; answers when to be called again at
-    /// the latest, in monotonic nanoseconds.
+    /// Does the work that needs no input from the broker. Returns the latest time at which it must
+    /// be called again, in monotonic nanoseconds.
     pub(crate) fn pump(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         match self {
             Self::Publisher(publisher) => publisher.pump(turn),
@@ -74,14 +74,14 @@ impl Role {
         }
     }
 
-    /// To be called when the frames of a turn are handled.
+    /// Must be called after all frames of a turn have been handled.
     pub(crate) fn end_turn(&mut self, turn: &mut Turn<'_>) {
         if let Self::Consumer(consumer) = self {
             consumer.end_turn(turn);
         }
     }
 
-    /// Whether it has so much to do that nothing more should be read.
+    /// Returns whether the role's backlog is so large that the socket should not be read.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Consumer(consumer) if consumer.is_full())
     }
@@ -94,7 +94,7 @@ impl Role {
     }
 }
 
-/// Closing the channel is how a role makes sure that the broker has handled all it sent.
+/// Sends `channel.close`. Its reply shows that the broker has processed everything sent before it.
 fn close_channel(out: &mut Vec<u8>, channel: u16) {
     let close = channel::Close {
         reply_code: 200,
@@ -106,7 +106,7 @@ fn close_channel(out: &mut Vec<u8>, channel: u16) {
     encode_method(out, channel, &close);
 }
 
-/// Answers the broker's channel.flow.
+/// Replies to the broker's `channel.flow`.
 fn obey_flow(out: &mut Vec<u8>, channel: u16, active: bool) {
     let ok = channel::AMQPMethod::FlowOk(channel::FlowOk { active });
     encode_method(out, channel, &AMQPClass::Channel(ok));

@@ -1,4 +1,5 @@
-//! One run from end to end: declare, connect, carry through, clean up, report.
+//! Executes one run: declares the topology, connects, runs the workload, cleans up and builds the
+//! report.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use crate::uri::Endpoint;
 use crate::verify::{Findings, Ledgers, Published};
 use crate::workers::{Crew, Materials};
 
-/// What to run against whom.
+/// The workload of a run and the broker to run it against.
 #[derive(Clone, Debug)]
 pub(crate) struct RunSpec {
     pub(crate) endpoints: Vec<Endpoint>,
@@ -37,7 +38,7 @@ pub(crate) struct RunSpec {
     pub(crate) threads: u32,
 }
 
-/// Why a run did not begin.
+/// An error that prevents a run from starting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunFault {
     #[error(transparent)]
@@ -55,10 +56,11 @@ pub(crate) enum RunFault {
     Interrupted,
 }
 
-/// Runs a load and reports. A load that breaks off under way gives a report with its fault.
+/// Runs a workload and returns its report. If the run is aborted after it has started, the report
+/// contains the error.
 ///
 /// # Errors
-/// The load could not begin.
+/// The run could not start.
 pub(crate) async fn run(
     spec: &RunSpec,
     interrupt: &mut Interrupt,
@@ -80,7 +82,7 @@ pub(crate) async fn run(
         }
         None => carry_messages(spec, &plan, interrupt, progress).await,
     };
-    // Folder and syncs are measured before the clean-up.
+    // Measure disk usage and syncs before the cleanup changes them.
     let (fsyncs, fsyncs_unknown) = counted(syncs);
     let disk_bytes = folder_bytes(&spec.watched);
     let cleaned = clean_up(spec, &topology).await;
@@ -100,7 +102,7 @@ pub(crate) async fn run(
     Ok(ran.report(spec, &plan, broker, machine))
 }
 
-/// A load that was carried through, as far as it went.
+/// The results of a run that has finished or was aborted.
 struct Ran {
     record: CourseRecord,
     findings: Findings,
@@ -195,7 +197,7 @@ fn materials(spec: &RunSpec, plan: &Plan, ledgers: &Arc<Ledgers>) -> Result<Mate
     })
 }
 
-/// What each producer published, by its number.
+/// Takes what each producer published, indexed by producer number.
 fn published(record: &mut CourseRecord, producers: usize) -> Vec<Published> {
     let mut published: Vec<Published> = (0..producers).map(|_| Published::default()).collect();
     for outcome in &mut record.outcomes {
@@ -208,7 +210,7 @@ fn published(record: &mut CourseRecord, producers: usize) -> Vec<Published> {
     published
 }
 
-/// Why sequence numbers cannot tell anything, if they cannot.
+/// Returns the reason why sequence numbers cannot verify this workload, if there is one.
 fn unverifiable(load: &LoadOptions) -> Option<&'static str> {
     if load.churn.is_some() {
         return Some("no messages");
@@ -257,7 +259,7 @@ impl Ran {
     }
 }
 
-/// Checks that what is to be watched is there; answers the folder's size.
+/// Checks that the process and the directory to be measured exist. Returns the directory's size.
 fn check_watched(watched: &Watched) -> Result<Option<u64>, RunFault> {
     if let Some(pid) = watched.pid {
         process::sample(pid).map_err(|_| RunFault::NoProcess(pid))?;
@@ -272,7 +274,7 @@ fn check_watched(watched: &Watched) -> Result<Option<u64>, RunFault> {
     Ok(Some(bytes))
 }
 
-/// The syncs of the broker, or why nobody knows.
+/// Returns the broker's sync count, or the reason why it is unknown.
 fn counted(syncs: Option<Result<SyncCounter, String>>) -> (Option<u64>, Option<String>) {
     match syncs {
         None => (None, Some("--pid was not given".to_owned())),

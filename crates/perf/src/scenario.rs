@@ -1,6 +1,7 @@
-//! Named loads for `compare`: each is a line of the flags that `run` takes, built in or in a file.
+//! Scenarios: named workloads for `compare` and `disk`. Each is a list of the flags of `run`,
+//! either built in or read from a file.
 //!
-//! A file may span lines, comment with `#`, and quote words with `'` or `"`.
+//! A file may span several lines, have `#` comments, and quote words with `'` or `"`.
 
 use clap::Parser;
 
@@ -20,7 +21,7 @@ pub(crate) struct Scenario {
     pub(crate) load: LoadOptions,
 }
 
-/// A scenario of the program's own.
+/// A built-in scenario.
 pub(crate) struct BuiltIn {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
@@ -140,7 +141,7 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
         "disk-stuck-depth",
         "a quorum queue always holds 100,000 messages of 100 B, 1 in 100,000 is never \
          acknowledged",
-        // A consumer of a quorum queue holds 65,535 at most.
+        // A consumer of a quorum queue can hold at most 65,535 unacknowledged messages.
         "--queue-type quorum --consumers 2 --size 100 --persistent --confirm-window 20000 \
          --write-batch 64 --ack-every 100 --prefetch 65535 --stuck-every 100000 --lag 50000 \
          --messages 10000000 --drain 60",
@@ -182,7 +183,7 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
     ),
 ];
 
-/// Why there is no such scenario.
+/// An error from loading a scenario.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScenarioFault {
     #[error(
@@ -215,8 +216,9 @@ struct ScenarioFlags {
 }
 
 impl Scenario {
-    /// One run of it against a target, under names that no earlier run has used: what that left
-    /// behind must not be met again. `mark` tells this run from all others.
+    /// Returns the specification of one run against a target. `mark` must be unique to the run. It
+    /// is appended to the queue and exchange names, so that leftovers of earlier runs are not
+    /// reused.
     pub(crate) fn against(
         &self,
         target: &Target,
@@ -242,10 +244,10 @@ impl Scenario {
         }
     }
 
-    /// A built-in scenario of this name, else the file.
+    /// Returns the built-in scenario with this name, or else reads the file.
     ///
     /// # Errors
-    /// Any [`ScenarioFault`].
+    /// The scenario does not exist, cannot be read, is invalid or would never end.
     pub(crate) fn find(name_or_file: &str) -> Result<Self, ScenarioFault> {
         if let Some(found) = BUILT_IN.iter().find(|known| known.name == name_or_file) {
             return Self::parse(found.name, found.about, found.flags);
@@ -267,7 +269,7 @@ impl Scenario {
         Self::parse(&name, &first_comment(&text), &text)
     }
 
-    /// Lasts for another time, if it is a scenario that lasts for a time.
+    /// Overrides the duration, if the scenario has one.
     pub(crate) fn lasting(mut self, seconds: Option<f64>) -> Self {
         if let (Some(seconds), Some(before)) = (seconds, self.load.time) {
             self.load.time = Some(seconds);
@@ -277,7 +279,7 @@ impl Scenario {
         self
     }
 
-    /// A part of the load, or several times as much: fewer or more messages, shorter or longer.
+    /// Multiplies the scenario's message count and duration by `factor`.
     pub(crate) fn scaled(mut self, factor: f64) -> Self {
         let load = &mut self.load;
         load.messages = load
@@ -322,7 +324,8 @@ fn first_comment(text: &str) -> String {
     comment.unwrap_or_default().trim().to_owned()
 }
 
-/// Splits at blanks outside quotes and leaves out comments; none when a quote stays open.
+/// Splits the text at whitespace outside quotes, and drops comments. Returns `None` if a quote is
+/// not closed.
 fn words(text: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

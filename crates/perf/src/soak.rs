@@ -1,8 +1,9 @@
-//! Hours of ordinary disorder: producers and consumers come and go, some without a word, messages
-//! go back, and an oracle accounts for every one of them.
+//! The `soak` command: a long, randomized test of delivery guarantees.
 //!
-//! The broker may be restarted or killed meanwhile: actors come back, and what was confirmed must
-//! still arrive.
+//! Producers and consumers (*actors*) connect and disconnect at random, sometimes by dropping the
+//! socket, and consumers requeue messages. The *oracle* tracks the state of every message. The
+//! broker may be restarted or killed during the test: the actors reconnect, and every confirmed
+//! message must still arrive.
 
 mod actor;
 mod oracle;
@@ -31,29 +32,29 @@ use actor::{BODY_BYTES_MAX, Diary, Stage};
 use oracle::{Judgement, Oracle};
 
 const TICK: Duration = Duration::from_millis(100);
-/// How long the clean-up waits for a broker that is just away.
+/// How often the cleanup retries, in case the broker is temporarily down.
 const CLEAN_UP_TRIES: u32 = 50;
 
-/// Everything a soak found out.
+/// The results of a soak test.
 #[derive(Debug, Serialize)]
 pub(crate) struct SoakReport {
     pub(crate) seed: u64,
     pub(crate) seconds: f64,
     #[serde(flatten)]
     pub(crate) judgement: Judgement,
-    /// Out of order at one consumer, not counting redeliveries.
+    /// Messages that one consumer received out of order, not counting redeliveries.
     pub(crate) reordered: u64,
     pub(crate) corrupted: u64,
     pub(crate) published: u64,
     pub(crate) confirmed: u64,
     pub(crate) refused: u64,
-    /// Published without a word of the broker when the connection ended.
+    /// Publishes that were neither confirmed nor nacked when their connection ended.
     pub(crate) unanswered: u64,
     pub(crate) consumed: u64,
     pub(crate) distinct: u64,
     pub(crate) redelivered: u64,
     pub(crate) requeued: u64,
-    /// Producers and consumers that came and went.
+    /// The number of producer and consumer sessions that have ended.
     pub(crate) lives: u64,
     pub(crate) dropped_by_us: u64,
     /// Connections that the broker refused, closed or lost.
@@ -70,7 +71,7 @@ impl SoakReport {
         self.judgement.is_clean() && self.reordered + self.corrupted == 0
     }
 
-    /// Lines for standard output.
+    /// Formats the report as text.
     pub(crate) fn text(&self) -> String {
         let judgement = &self.judgement;
         let mut text = format!(
@@ -109,10 +110,10 @@ impl SoakReport {
     }
 }
 
-/// Soaks a broker.
+/// Runs a soak test.
 ///
 /// # Errors
-/// The broker cannot be reached at the beginning, or refuses the queues.
+/// The broker is unreachable at the start, or refuses to declare the queues.
 pub(crate) async fn soak(
     options: &SoakOptions,
     interrupt: &mut Interrupt,
@@ -121,7 +122,7 @@ pub(crate) async fn soak(
     let machine = Machine::look();
     let mut random = Random::from_time();
     let seed = options.seed.unwrap_or_else(|| random.next_u64() >> 16);
-    // The mark must be this soak's own even when the choices are an earlier one's.
+    // The run id must be unique even if the seed repeats an earlier test.
     let mark = RunMark::draw(&mut random);
     let client = options.broker.client();
     let mut control = Control::open(&options.uris[0], &client).await?;
@@ -167,7 +168,7 @@ fn random_half(seed: u64, mark: RunMark) -> u32 {
     Random::seeded(seed ^ identity.word() ^ now_ns()).next_u64() as u32
 }
 
-// The limit on deliveries is off: a message that comes back often is the purpose, not a fault.
+// The delivery limit is off, because the test deliberately requeues messages many times.
 fn declaration(options: &SoakOptions) -> QueueDeclaration {
     let mut arguments = amqp::Table::new();
     arguments.insert("x-queue-type", options.queue_type.as_str());
@@ -220,7 +221,7 @@ async fn disorder(
     while actors.join_next().await.is_some() {}
 }
 
-/// Lets everything that was confirmed arrive.
+/// Consumes until every confirmed message has arrived or the idle timeout expires.
 async fn final_drain(
     options: &SoakOptions,
     stage: &Arc<Stage>,
@@ -248,7 +249,7 @@ async fn final_drain(
             (missing, moved_ns) = (now_missing, now_ns());
         }
     }
-    // One more moment: what comes twice comes now.
+    // Wait a little longer to catch late duplicates.
     tokio::time::sleep(TICK * 3).await;
     over.send_replace(true);
     while drains.join_next().await.is_some() {}
@@ -321,7 +322,7 @@ async fn delete_queues(stage: &Stage) -> Result<(), ClientFault> {
     Ok(())
 }
 
-/// Prints what the ended lives did, once a second.
+/// Prints the totals of the sessions that have ended, once per second.
 struct Watcher<'a> {
     progress: &'a mut Progress,
     pid: Option<u32>,

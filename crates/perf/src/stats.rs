@@ -1,28 +1,28 @@
-//! What a connection counts and times, and how the connections' figures are added up.
+//! Per-connection counters and latency histograms, and their aggregation.
 //!
-//! A connection's task owns a plain [`Tally`] and publishes its [`Counts`] once per turn, so that
-//! counting costs no shared write per message. Knows nothing of who prints the figures.
+//! A connection's task owns a plain `ConnectionStats` and publishes its [`Counts`] once per turn,
+//! so counting needs no shared write per message.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Times above this are counted as this.
+/// Longer latencies are recorded as this value.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
-/// Digits that a latency keeps, for few and for many connections: memory is bounded either way
-/// (about 100 KiB or 10 KiB for each histogram of a connection).
+/// The significant digits of a histogram, with few and with many connections. This bounds memory to
+/// about 100 KiB or 10 KiB for each histogram of a connection.
 const DIGITS_FEW: u8 = 3;
 const DIGITS_MANY: u8 = 2;
 const CONNECTIONS_FEW: usize = 64;
 
 macro_rules! counts {
     ($($(#[doc = $doc:literal])* $name:ident,)*) => {
-        /// Running numbers of a connection, or of all.
+        /// The counters of one connection, or their sum over all connections.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
         pub(crate) struct Counts { $($(#[doc = $doc])* pub(crate) $name: u64,)* }
 
-        /// [`Counts`] where another task can read them.
+        /// A copy of [`Counts`] that other tasks can read.
         #[derive(Debug, Default)]
         pub(crate) struct LiveCounts { $($name: AtomicU64,)* }
 
@@ -33,7 +33,7 @@ macro_rules! counts {
         }
 
         impl LiveCounts {
-            /// Replaces the numbers; only their owner may call this.
+            /// Stores new values. Only the task that owns the counters may call this.
             pub(crate) fn publish(&self, counts: &Counts) {
                 $(self.$name.store(counts.$name, Relaxed);)*
             }
@@ -50,33 +50,33 @@ counts! {
     published,
     /// Publishes that the broker confirmed, by ack or by commit.
     confirmed,
-    /// Publishes that the broker refused by nack.
+    /// Publishes that the broker nacked.
     nacked,
-    /// Mandatory publishes that came back.
+    /// Mandatory publishes that the broker returned.
     returned,
-    /// Deliveries that consumers kept: all but those they sent back.
+    /// Deliveries that consumers kept, that is, did not requeue.
     consumed,
-    /// Deliveries that were acknowledged, by the consumer or by the broker itself.
+    /// Deliveries that were acknowledged, explicitly or automatically.
     acknowledged,
     /// Messages of this run that some consumer kept for the first time.
     distinct,
-    /// Deliveries that consumers sent back to the queue.
+    /// Deliveries that consumers requeued.
     requeued,
     /// Deliveries marked as redelivered.
     redelivered,
-    /// Deliveries that are not of this run.
+    /// Deliveries that this run did not publish.
     foreign,
     /// Bodies that differ from what was published.
     corrupted,
-    /// Answers to basic.get without a message.
+    /// `basic.get-empty` replies.
     empty_gets,
     /// Connections opened and closed, or queues declared and deleted.
     churned,
-    /// Times the broker announced that it blocks a connection or pauses a channel.
+    /// How often the broker blocked a connection or paused a channel.
     holds,
-    /// Producers that have nothing left to do.
+    /// Producers that have finished.
     producers_done,
-    /// Consumers whose subscriptions stand.
+    /// Consumers that have subscribed.
     consumers_ready,
     /// Body bytes published.
     published_bytes,
@@ -99,16 +99,16 @@ impl Latencies {
     }
 
     pub(crate) fn record(&mut self, latency_ns: u64) {
-        // The histogram resizes itself, and the largest value is in its range.
+        // Cannot fail: the histogram resizes itself, and the value is capped.
         let _in_range = self.0.record(latency_ns.min(LATENCY_NS_MAX));
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
-        // Both resize themselves and keep the same digits.
+        // Cannot fail: both histograms resize themselves and have the same precision.
         let _fits = self.0.add(&other.0);
     }
 
-    /// None when nothing was recorded.
+    /// Returns `None` if nothing was recorded.
     pub(crate) fn percentiles(&self) -> Option<Percentiles> {
         if self.0.is_empty() {
             return None;
@@ -138,7 +138,7 @@ pub(crate) struct Percentiles {
     pub(crate) max: f64,
 }
 
-/// The last moment of each kind of event, monotonic nanoseconds; 0 before the first.
+/// The time of the last event of each kind, in monotonic nanoseconds; 0 before the first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LastEvents {
     pub(crate) published_ns: u64,
@@ -156,16 +156,16 @@ impl LastEvents {
     }
 }
 
-/// Everything one connection measured.
+/// All measurements of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
     pub(crate) counts: Counts,
     pub(crate) last: LastEvents,
-    /// From publish (or from when it was due) to delivery.
+    /// From the publish, or its scheduled time, to the delivery.
     pub(crate) latency: Latencies,
-    /// From publish (or from when it was due) to confirm.
+    /// From the publish, or its scheduled time, to the confirm.
     pub(crate) confirm_latency: Latencies,
-    /// One whole round of a churn.
+    /// The duration of a churn round.
     pub(crate) churn_latency: Latencies,
 }
 
@@ -190,7 +190,7 @@ impl Tally {
     }
 }
 
-/// Events a second, to one decimal; 0 when there was no time.
+/// Returns events per second, rounded to one decimal; 0 if no time has passed.
 pub(crate) fn rate(events: u64, from_ns: u64, to_ns: u64) -> f64 {
     let seconds = crate::clock::seconds_between(from_ns, to_ns);
     if seconds <= 0.0 {

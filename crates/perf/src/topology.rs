@@ -1,4 +1,5 @@
-//! What a run needs on the broker: declared if it is not there, and only then deleted again.
+//! Declares the queues and the exchange that a run needs. Only those that did not exist before are
+//! deleted afterwards.
 
 use amqp::Table;
 use amqp::protocol::{AMQPClass, exchange, queue};
@@ -9,14 +10,14 @@ use crate::uri::Endpoint;
 
 const CHANNEL: u16 = 1;
 
-/// What was declared, so that it can be deleted.
+/// The objects that this run declared and must delete.
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
     queues: Vec<String>,
     exchange: Option<String>,
 }
 
-/// What to declare a queue with.
+/// The parameters for declaring a queue.
 #[derive(Clone, Debug)]
 pub(crate) struct QueueDeclaration {
     pub(crate) durable: bool,
@@ -37,7 +38,7 @@ impl QueueDeclaration {
     }
 }
 
-/// A connection for questions, one at a time.
+/// A connection for synchronous calls, one at a time.
 pub(crate) struct Control {
     connection: Connection,
 }
@@ -47,7 +48,7 @@ impl Control {
         endpoint: &Endpoint,
         client: &ClientOptions,
     ) -> Result<Self, ClientFault> {
-        // Nobody keeps a heartbeat between two questions.
+        // Nothing would send heartbeats between calls.
         let client = ClientOptions {
             heartbeat_seconds: 0,
             ..client.clone()
@@ -57,17 +58,18 @@ impl Control {
         Ok(Self { connection })
     }
 
-    /// Who answered.
+    /// Returns the broker's identity.
     pub(crate) fn server(&self) -> &crate::client::ServerIdentity {
         &self.connection.server
     }
 
     pub(crate) async fn close(self) {
-        // What was asked was answered; how the connection ends changes nothing.
+        // All calls have been answered, so a failed close does not matter.
         let _courtesy = self.connection.close().await;
     }
 
-    /// Whether a question about something by name finds it; the broker closes the channel if not.
+    /// Sends a passive declare and returns whether the object exists. If it does not, the broker
+    /// closes the channel, which is then reopened.
     async fn exists(&mut self, question: &AMQPClass) -> Result<bool, ClientFault> {
         match self.connection.call(CHANNEL, question).await {
             Ok(_) => Ok(true),
@@ -79,7 +81,7 @@ impl Control {
         }
     }
 
-    /// Declares a queue unless there is one of this name; answers whether it did.
+    /// Declares a queue unless it exists. Returns whether it was declared.
     pub(crate) async fn ensure_queue(
         &mut self,
         name: &str,
@@ -185,8 +187,8 @@ pub(crate) async fn delete_queue(
 }
 
 impl Topology {
-    /// Declares what is missing. A queue and an exchange that were both there keep their bindings
-    /// as they are. What was declared before a fault is deleted again.
+    /// Declares the missing objects. If a queue and the exchange both existed, their bindings are
+    /// left unchanged. After an error, the objects declared so far are deleted.
     pub(crate) async fn declare(
         control: &mut Control,
         load: &LoadOptions,
@@ -196,8 +198,8 @@ impl Topology {
         match topology.declare_all(control, load, queues).await {
             Ok(()) => Ok(topology),
             Err(fault) => {
-                // The fault may have closed the channel; a dead connection fails here again, and
-                // the first fault is the one that tells something.
+                // The error may have closed the channel, so reopen it. If the connection is dead,
+                // that fails too, and the first error is the one to report.
                 if control.connection.open_channel(CHANNEL).await.is_ok() {
                     let _best_effort = topology.delete(control).await;
                 }
@@ -232,7 +234,7 @@ impl Topology {
         Ok(())
     }
 
-    /// Deletes what was declared.
+    /// Deletes the objects that this run declared.
     pub(crate) async fn delete(&self, control: &mut Control) -> Result<(), ClientFault> {
         for name in &self.queues {
             control.delete_queue(name).await?;

@@ -1,6 +1,6 @@
-//! Broker addresses: `amqp://user:password@host:port/vhost`, and `amqps:` for TLS.
+//! Parses broker URIs: `amqp://user:password@host:port/vhost`, and `amqps:` for TLS.
 //!
-//! Knows the text only; opening a socket is `socket`'s. A password is never displayed.
+//! The `Display` form never includes the password.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 const PORT: u16 = 5672;
 const PORT_TLS: u16 = 5671;
 
-/// Where a broker listens and who we say we are.
+/// A broker's address, with the credentials and the virtual host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) tls: bool,
@@ -21,7 +21,7 @@ pub(crate) struct Endpoint {
     pub(crate) vhost: String,
 }
 
-/// Why a text is no address.
+/// An invalid URI.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UriFault {
     #[error("the URI must start with amqp:// or amqps://, not {0:?}")]
@@ -74,7 +74,7 @@ impl FromStr for Endpoint {
     }
 }
 
-/// Without the password, which would end up in logs and reports.
+/// Omits the credentials, which would otherwise end up in logs and reports.
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.tls { "amqps" } else { "amqp" };
@@ -117,8 +117,8 @@ fn split_address(address: &str) -> Result<(String, Option<u16>), UriFault> {
     Ok((percent_decoded(host)?, port))
 }
 
-// A missing and an empty path both mean the default vhost: a vhost with an empty name is not
-// worth losing the habit of a closing slash for.
+// A missing and an empty path both mean the default vhost. A trailing slash is far more common than
+// a vhost with an empty name.
 fn vhost_of(path: &str) -> Result<String, UriFault> {
     if path.is_empty() {
         return Ok("/".to_owned());

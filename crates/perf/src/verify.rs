@@ -1,7 +1,8 @@
-//! Which messages arrived: what was lost, came twice, came out of order, or came astray.
+//! Detects lost, duplicated, reordered and misrouted messages by their sequence numbers.
 //!
-//! Each queue has a ledger of the streams that flow into it, shared by the queue's consumers and
-//! locked once per read of a socket. Knows sequence numbers only, no frames and no brokers.
+//! Each queue has a tracker that records, per producer, which sequence numbers were consumed. The
+//! queue's consumers share it and lock it once per socket read. Order is checked per consumer by
+//! [`OrderCheck`].
 
 mod sequence_set;
 
@@ -12,32 +13,34 @@ use rustc_hash::FxHashMap;
 pub(crate) use sequence_set::SequenceSet;
 use sequence_set::{Seen, Sight};
 
-/// How many lost messages are named.
+/// The most lost messages that are listed individually.
 const EXAMPLES_MAX: usize = 8;
 
-/// Who is told of the messages that consumers keep.
+/// Receives the deliveries that consumers keep, that is, do not requeue.
 pub(crate) trait Witness: Send + Sync {
-    /// Notes kept deliveries; answers how many were seen for the first time.
+    /// Records kept deliveries. Returns how many of them were seen for the first time.
     fn note(&self, kept: &[Sighting]) -> u64;
 
-    /// Whether a consumer shall tell of each arrival, and remember what it kept until its acks are certain.
+    /// Returns whether consumers must also call `arrived` and `settled`, and so remember their kept
+    /// deliveries until the acks are known to be stored.
     fn wants_certainty(&self) -> bool {
         false
     }
 
-    /// A delivery has come. Its consumer may keep it much later, or not at all.
+    /// Called when a delivery arrives. Its consumer may keep it much later, or requeue it.
     fn arrived(&self, _delivery: &Sighting) {}
 
-    /// The broker has handled the acks of these.
+    /// Called when the broker is known to have stored the acks of these deliveries.
     fn settled(&self, _kept: &[Sighting]) {}
 
-    /// Whether the message was published on the same channel as the later one with this sequence: no other order is promised.
+    /// Returns whether `earlier` was published on the same channel as sequence number `later`. AMQP
+    /// guarantees order only within a channel.
     fn shares_channel(&self, _earlier: &Sighting, _later: u64) -> bool {
         true
     }
 }
 
-/// One delivery of a message of this run.
+/// One delivery of a message that this run published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sighting {
     pub(crate) queue: u32,
@@ -46,8 +49,8 @@ pub(crate) struct Sighting {
     pub(crate) sequence: u64,
 }
 
-/// A producer's part of a queue: every `stride`-th message, counted from `offset`, because a
-/// producer serves its queues in turn.
+/// The messages of one producer that go to one queue: every `stride`-th, starting at `offset`,
+/// because a producer publishes to its queues round-robin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Share {
     pub(crate) producer: u16,
@@ -55,16 +58,16 @@ pub(crate) struct Share {
     pub(crate) stride: u64,
 }
 
-/// What became of a producer's messages, as far as it knows.
+/// The messages that a producer published.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
-    /// How many were published; their sequences count from 0.
+    /// The number of messages. In a run, their sequence numbers start at 0.
     pub(crate) count: u64,
-    /// Those that need not arrive: refused, returned, or without a word of the broker.
+    /// Messages that are allowed to be missing: nacked, returned or unconfirmed.
     pub(crate) exempt: SequenceSet,
 }
 
-/// The messages of one queue.
+/// Tracks the messages consumed from one queue.
 #[derive(Debug, Default)]
 struct Ledger {
     streams: FxHashMap<u16, Stream>,
@@ -78,23 +81,23 @@ struct Stream {
     seen: Seen,
 }
 
-/// The ledgers of all queues.
+/// The trackers of all queues.
 #[derive(Debug)]
 pub(crate) struct Ledgers(Vec<Mutex<Ledger>>);
 
-/// What the ledgers say at the end.
+/// The result of the verification.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Findings {
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
-    /// Seen in a queue that it was not published to.
+    /// Messages found in a queue that they were not published to.
     pub(crate) astray: u64,
-    /// The first lost ones.
+    /// The first lost messages.
     pub(crate) lost_examples: Vec<Sighting>,
 }
 
 impl Ledgers {
-    /// One list of shares for each queue.
+    /// Creates a tracker for each queue from its list of shares.
     pub(crate) fn new(queues: &[Vec<Share>]) -> Self {
         let ledger = |shares: &Vec<Share>| {
             let stream = |share: &Share| {
@@ -115,7 +118,7 @@ impl Ledgers {
         Self(queues.iter().map(ledger).collect())
     }
 
-    /// Compares what was seen with what each producer (by its number) published.
+    /// Compares the consumed messages with the published ones. `published` is indexed by producer.
     pub(crate) fn findings(&self, published: &[Published]) -> Findings {
         let mut findings = Findings::default();
         for queue in 0..self.0.len() as u32 {
@@ -179,7 +182,8 @@ fn note_all(mut ledger: MutexGuard<'_, Ledger>, sightings: &[Sighting]) -> u64 {
 }
 
 impl Share {
-    /// Which message of this share a sequence is; none when it belongs to another queue.
+    /// Returns the index of a sequence number within this share; `None` if it belongs to another
+    /// queue.
     fn place_of(&self, sequence: u64) -> Option<u64> {
         if self.stride == 1 {
             return Some(sequence);
@@ -191,7 +195,7 @@ impl Share {
         place * self.stride + self.offset
     }
 
-    /// How many of the first `count` sequences are this share's.
+    /// Returns how many of the first `count` sequence numbers belong to this share.
     fn places(&self, count: u64) -> u64 {
         count.saturating_sub(self.offset).div_ceil(self.stride)
     }
@@ -217,8 +221,8 @@ impl Stream {
     }
 }
 
-/// One consumer's view of order: a producer's messages come to it with growing sequence numbers,
-/// whichever other consumers share the queue, unless they were returned to the queue.
+/// Checks the order of one consumer's deliveries. A producer's messages must arrive with increasing
+/// sequence numbers, even if other consumers share the queue, unless they were requeued.
 #[derive(Debug, Default)]
 pub(crate) struct OrderCheck {
     highest: FxHashMap<(u32, u16), u64>,
@@ -226,7 +230,7 @@ pub(crate) struct OrderCheck {
 }
 
 impl OrderCheck {
-    /// Notes a delivery that is not marked as redelivered.
+    /// Records a delivery that is not marked as redelivered.
     pub(crate) fn note(&mut self, sighting: &Sighting, witness: &dyn Witness) {
         let key = (sighting.queue, sighting.producer);
         let Some(highest) = self.highest.get_mut(&key) else {

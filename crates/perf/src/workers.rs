@@ -1,4 +1,4 @@
-//! The connections of a run: opened, their channels prepared, their loops started.
+//! Opens the connections of a run, prepares their channels and starts their tasks.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::stats::{Counts, LiveCounts, Tally};
 use crate::uri::Endpoint;
 use crate::verify::Witness;
 
-/// Connections that are opened at the same time: a broker's accept queue is finite.
+/// The most connections that are opened concurrently, because a broker's accept queue is finite.
 const CONNECTS_AT_ONCE: usize = 32;
 
-/// What every connection of a run is made from.
+/// The configuration that all connections of a run share.
 pub(crate) struct Materials {
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) client: ClientOptions,
@@ -37,13 +37,13 @@ pub(crate) struct Materials {
     pub(crate) witness: Arc<dyn Witness>,
 }
 
-/// The running connections.
+/// The tasks and counters of the running connections.
 pub(crate) struct Crew {
     pub(crate) tasks: JoinSet<Outcome>,
     live: Vec<Arc<LiveCounts>>,
 }
 
-/// Who works on a connection, by number.
+/// The numbers of the producers or consumers that use one connection.
 #[derive(Clone, Debug)]
 enum Workers {
     Producers(Vec<usize>),
@@ -54,7 +54,7 @@ impl Crew {
     /// Opens all connections and prepares their channels.
     ///
     /// # Errors
-    /// The first fault of any connection; the others are dropped.
+    /// Returns the first error of any connection. The other connections are dropped.
     pub(crate) async fn assemble(
         materials: Arc<Materials>,
         orders: &watch::Receiver<Orders>,
@@ -82,7 +82,7 @@ impl Crew {
                 match set_up {
                     Err(fault) => Outcome::failed(tally, fault),
                     Ok((connection, roles)) => {
-                        // Nobody waits any more only when another connection failed.
+                        // The receiver is gone only if another connection has failed.
                         let _heard = ready.send(()).await;
                         let batch = materials.load.write_batch;
                         Driver::new(connection, roles, batch, orders, tally, live)
@@ -101,7 +101,7 @@ impl Crew {
         Ok(crew)
     }
 
-    /// A crew of tasks that were made elsewhere.
+    /// Wraps tasks that were spawned elsewhere.
     pub(crate) fn of_tasks(tasks: JoinSet<Outcome>, live: Vec<Arc<LiveCounts>>) -> Self {
         Self { tasks, live }
     }
@@ -110,7 +110,7 @@ impl Crew {
         self.live.len()
     }
 
-    /// The sum over all connections.
+    /// Returns the sum of all connections' counters.
     pub(crate) fn counts(&self) -> Counts {
         let mut sum = Counts::default();
         for live in &self.live {
@@ -127,7 +127,7 @@ fn early_end(ended: Result<Outcome, tokio::task::JoinError>) -> ClientFault {
     }
 }
 
-/// Which connection, and who works on it.
+/// A connection's number and the producers or consumers that use it.
 struct Place {
     number: usize,
     workers: Workers,
@@ -137,7 +137,7 @@ fn connections_of(load: &LoadOptions, plan: &Plan) -> Vec<Workers> {
     let numbers = |count: usize| (0..count).collect::<Vec<_>>();
     let consumers = numbers(plan.consumers.len());
     let producers = numbers(plan.producers.len());
-    // Consumers come first, so that they stand when the producers begin.
+    // Consumers connect first, so that they are ready when the producers start.
     let consumers = consumers
         .chunks(load.consumers_per_connection as usize)
         .map(|some| Workers::Consumers(some.to_vec()));
@@ -211,7 +211,7 @@ async fn prepare_consuming(
     if load.poll || load.ack_every == 0 || load.prefetch == 0 {
         return Ok(());
     }
-    // The prefetch flag's range fits sixteen bits.
+    // The range of `--prefetch` fits in 16 bits.
     set_prefetch(connection, channel, load.prefetch as u16).await
 }
 
@@ -246,7 +246,7 @@ fn publisher(materials: &Materials, channel: u16, number: usize, frame_bytes_max
         .map(|total| materials.plan.quota(total, number));
     Role::Publisher(Box::new(Publisher::new(PublisherPlan {
         channel,
-        // Options allow no more producers than a stamp can tell apart.
+        // The options allow no more producers than a stamp can distinguish.
         producer: number as u16,
         mark: materials.mark,
         first_sequence: 0,

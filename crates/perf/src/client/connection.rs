@@ -1,8 +1,8 @@
-//! One connection: bytes in and out, frames cut, questions answered.
+//! One AMQP connection: buffered I/O, frame decoding and synchronous calls.
 //!
-//! The owner appends frames to `out`, polls, and takes frames from `input`; or it asks one
-//! question and waits for its answer. Knows the closing of channels and connections, and
-//! heartbeats; nothing of what a channel is used for.
+//! The owner either appends frames to `out`, polls, and takes frames from `input`, or it makes one
+//! call and awaits the reply. This module handles heartbeats and the closing of channels and
+//! connections. It does not interpret other traffic on a channel.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -19,9 +19,9 @@ use super::handshake::{ServerIdentity, Tuned};
 use super::socket::Link;
 use crate::clock::{NS_PER_SECOND, now_ns};
 
-/// The most bytes that go out in one write, and about the most that wait to go out.
+/// The most bytes in one write, and roughly the most that are buffered for writing.
 pub(crate) const WRITE_BYTES_MAX: usize = 128 * 1024;
-/// The frame size before the broker named one.
+/// The frame size limit until `connection.tune`.
 const FRAME_BYTES_BEFORE_TUNING: u32 = 131_072;
 const ANSWER_SECONDS_MAX: u64 = 60;
 const CLOSE_SECONDS_MAX: u64 = 5;
@@ -30,7 +30,7 @@ const REPLY_SUCCESS: u16 = 200;
 pub(crate) struct Connection {
     link: Link,
     pub(crate) input: Input,
-    /// Frames that wait to go out.
+    /// Encoded frames that have not been written yet.
     pub(crate) out: Vec<u8>,
     written: usize,
     flush_due: bool,
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     heard_ns: u64,
 }
 
-/// Received bytes, of which whole frames are cut.
+/// The read buffer, from which complete frames are decoded.
 pub(crate) struct Input {
     bytes: Vec<u8>,
     start: usize,
@@ -61,7 +61,7 @@ impl Input {
         }
     }
 
-    /// The next whole frame.
+    /// Returns the next complete frame, if one is buffered.
     #[inline(always)]
     pub(crate) fn next_frame(&mut self) -> Result<Option<Frame<'_>>, ClientFault> {
         let unread = &self.bytes[self.start..self.end];
@@ -76,7 +76,8 @@ impl Input {
         &self.bytes[self.start..self.end]
     }
 
-    /// Room behind the unread bytes; at least one whole frame fits altogether.
+    /// Moves the unread bytes to the front and returns the free space after them. The buffer is
+    /// large enough for at least one complete frame.
     fn room(&mut self) -> &mut [u8] {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
@@ -111,7 +112,7 @@ impl Connection {
         self.frame_bytes_max = tuned.frame_bytes_max as usize;
     }
 
-    /// How many channels the broker allows on a connection.
+    /// Returns how many channels the broker allows on this connection.
     pub(crate) fn channels_max(&self) -> u16 {
         if self.channel_max == 0 {
             u16::MAX
@@ -120,12 +121,12 @@ impl Connection {
         }
     }
 
-    /// Whether everything appended has gone out.
+    /// Returns whether all appended frames have been written and flushed.
     pub(crate) fn is_flushed(&self) -> bool {
         self.out.is_empty() && !self.flush_due
     }
 
-    /// Writes what waits and, if allowed, reads what came. Ready when bytes moved.
+    /// Writes pending output and, if `may_read`, reads available input. Ready if any I/O happened.
     pub(crate) fn poll_io(
         &mut self,
         cx: &mut Context<'_>,
@@ -182,8 +183,9 @@ impl Connection {
         }
     }
 
-    /// A broker that closes may stop reading before we stopped writing: its reason is then still
-    /// in the socket, and says more than the broken pipe.
+    /// Returns the broker's close reason if one can still be read, and otherwise the write error. A
+    /// closing broker may stop reading while we are still writing, and its reason is more useful
+    /// than a broken pipe.
     fn parting_word(&mut self, cx: &mut Context<'_>, fault: ClientFault) -> ClientFault {
         while let Ok(true) = self.poll_in(cx) {
             while let Ok(Some(frame)) = self.input.next_frame() {
@@ -195,7 +197,8 @@ impl Connection {
         fault
     }
 
-    /// Keeps the heartbeat, to be called every [`Connection::beat_every`].
+    /// Sends a heartbeat, and fails if nothing was received for two heartbeat intervals. Call this
+    /// every `heartbeat_tick_period`.
     pub(crate) fn beat(&mut self) -> Result<(), ClientFault> {
         if self.heartbeat_seconds == 0 {
             return Ok(());
@@ -211,17 +214,17 @@ impl Connection {
         Ok(())
     }
 
-    /// A quarter of the heartbeat interval; none without heartbeats.
+    /// Returns a quarter of the heartbeat interval; `None` if heartbeats are off.
     pub(crate) fn beat_every(&self) -> Option<Duration> {
         (self.heartbeat_seconds > 0).then(|| Duration::from_millis(self.heartbeat_seconds * 250))
     }
 
-    /// Notes that something was heard, once per turn that read.
+    /// Records that data was received. Call this once per turn that read from the socket.
     pub(crate) fn heard(&mut self, at_ns: u64) {
         self.heard_ns = at_ns;
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a method and waits for the reply.
     pub(crate) async fn call(
         &mut self,
         channel: u16,
@@ -231,7 +234,7 @@ impl Connection {
         self.answer(channel, &format!("{question:?}")).await
     }
 
-    /// Asks with a table among the arguments.
+    /// Like [`Connection::call`], for a method that has a table argument.
     pub(crate) async fn call_with_table(
         &mut self,
         channel: u16,
@@ -242,7 +245,8 @@ impl Connection {
         self.answer(channel, &format!("{question:?}")).await
     }
 
-    /// Flushes, then waits for a method that is an answer.
+    /// Flushes the output, then waits for the next reply on the channel. `question` names the
+    /// request in a timeout error.
     pub(super) async fn answer(
         &mut self,
         channel: u16,
@@ -285,7 +289,7 @@ impl Connection {
         }
     }
 
-    /// Sends what waits, as far as the socket lives.
+    /// Writes pending output, giving up on a socket error or after a timeout.
     async fn flush(&mut self) {
         let flushed = poll_fn(|cx| match self.poll_out(cx) {
             Ok(_) if self.is_flushed() => Poll::Ready(()),
@@ -311,7 +315,7 @@ impl Connection {
         }
     }
 
-    /// Closes politely; a broker that does not answer is left.
+    /// Sends `connection.close` and waits a limited time for the reply.
     pub(crate) async fn close(mut self) -> Result<(), ClientFault> {
         let close = connection::Close {
             reply_code: REPLY_SUCCESS,
@@ -333,7 +337,7 @@ impl Connection {
     }
 }
 
-/// The fault that a close method means.
+/// Returns the corresponding error if the frame is `connection.close` or `channel.close`.
 #[inline(always)]
 pub(crate) fn closing_fault(frame: &Frame<'_>) -> Option<ClientFault> {
     const CONNECTION_CLOSE: (u16, u16) = (10, 50);
@@ -341,7 +345,7 @@ pub(crate) fn closing_fault(frame: &Frame<'_>) -> Option<ClientFault> {
     if frame.kind != FrameKind::Method {
         return None;
     }
-    // Looking at the ids first keeps everything else from being decoded twice.
+    // Check the ids first, so that other methods are not decoded twice.
     let ids = Method::ids(frame.payload)?;
     if ids != CONNECTION_CLOSE && ids != CHANNEL_CLOSE {
         return None;
@@ -370,7 +374,7 @@ fn read_close(frame: &Frame<'_>) -> Option<ClientFault> {
     }
 }
 
-/// Answers a close as the protocol wants it.
+/// Appends the `close-ok` for a close that the broker sent.
 pub(crate) fn acknowledge_close(out: &mut Vec<u8>, closed: &ClientFault) {
     match closed {
         ClientFault::ConnectionClosed { .. } => {
@@ -385,7 +389,7 @@ pub(crate) fn acknowledge_close(out: &mut Vec<u8>, closed: &ClientFault) {
     }
 }
 
-/// What a broker says without being asked.
+/// Returns whether the method is an unsolicited notification rather than a reply.
 fn is_announcement(call: &AMQPClass) -> bool {
     matches!(
         call,

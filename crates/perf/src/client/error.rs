@@ -1,4 +1,4 @@
-//! What can go wrong between the tool and a broker, sorted by who is at fault.
+//! Errors of the AMQP client, grouped by cause.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use crate::confirms::ConfirmFault;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientFault {
-    // The broker said no.
+    // The broker refused an operation.
     #[error("the broker closed the connection: {code} {text}")]
     ConnectionClosed { code: u16, text: String },
     #[error("the broker closed channel {channel}: {code} {text}")]
@@ -22,7 +22,7 @@ pub(crate) enum ClientFault {
     #[error("the broker does not support AMQP 0-9-1: it responded with {answer:?}")]
     OtherProtocol { answer: String },
 
-    // The broker is not there, or no longer.
+    // The broker is unreachable, or the connection was lost.
     #[error("cannot connect to {endpoint}: {source}")]
     Unreachable { endpoint: String, source: io::Error },
     #[error("the broker closed the socket without sending connection.close")]
@@ -37,7 +37,7 @@ pub(crate) enum ClientFault {
     )]
     Silent { seconds: u64 },
 
-    // The broker broke the protocol.
+    // The broker violated the protocol.
     #[error("the broker sent an invalid frame: {0}")]
     Frame(#[from] FrameFault),
     #[error("the broker sent an invalid method: {0}")]
@@ -49,7 +49,7 @@ pub(crate) enum ClientFault {
     #[error(transparent)]
     Confirm(#[from] ConfirmFault),
 
-    // We were asked for what we cannot do.
+    // The tool cannot do what it was asked to.
     #[error("TLS: {0}")]
     Tls(String),
 }
@@ -62,7 +62,7 @@ impl ClientFault {
         }
     }
 
-    /// Whether the broker closed the channel because something does not exist.
+    /// Returns whether the broker closed the channel with 404 (not found).
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::ChannelClosed { code: 404, .. })
     }

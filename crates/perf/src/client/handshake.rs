@@ -1,4 +1,4 @@
-//! Opening an AMQP connection: who we are, who the broker is, and what both agreed on.
+//! The AMQP handshake: logs in, records the broker's identity and negotiates the limits.
 
 use amqp::protocol::{AMQPClass, connection};
 use amqp::{ByteString, Table, Value, encode_method, encode_method_with_table};
@@ -9,27 +9,27 @@ use super::connection::Connection;
 use super::socket::{Link, TlsTrust};
 use crate::uri::Endpoint;
 
-/// The largest frame we ask for. RabbitMQ's default; larger ones bring nothing.
+/// The largest frame size to request. It is RabbitMQ's default; larger frames give no benefit.
 const FRAME_BYTES_MAX: u32 = 131_072;
 
-/// How to open connections.
+/// Options for opening connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientOptions {
     pub(crate) trust: TlsTrust,
-    /// Seconds; 0 turns heartbeats off. The smaller of ours and the broker's wins.
+    /// The heartbeat interval; 0 disables heartbeats. The smaller of this and the broker's applies.
     pub(crate) heartbeat_seconds: u16,
 }
 
-/// What both sides agreed on.
+/// The limits negotiated with `connection.tune`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tuned {
     pub(crate) frame_bytes_max: u32,
     pub(crate) heartbeat_seconds: u16,
-    /// The highest channel number; 0 sets no limit.
+    /// The highest channel number; 0 means no limit.
     pub(crate) channel_max: u16,
 }
 
-/// Who the broker says it is.
+/// The broker's product, version and platform, from `connection.start`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct ServerIdentity {
     pub(crate) product: String,
@@ -108,7 +108,7 @@ async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tu
     Ok(tuned)
 }
 
-/// The smaller of two limits, where 0 means none.
+/// Returns the smaller of two limits, where 0 means no limit.
 fn smaller_limit<N: Ord + Default + Copy>(a: N, b: N) -> N {
     let none = N::default();
     if a == none || b == none {
@@ -118,8 +118,8 @@ fn smaller_limit<N: Ord + Default + Copy>(a: N, b: N) -> N {
     }
 }
 
-// `channel_flow_aware` tells SluiceMQ that we stop publishing when it says channel.flow; brokers
-// that do not know the word ignore it.
+// `channel_flow_aware` tells SluiceMQ that this client stops publishing on `channel.flow`. Other
+// brokers ignore the capability.
 fn client_properties() -> Table {
     let capabilities: Table = [
         "publisher_confirms",

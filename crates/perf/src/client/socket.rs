@@ -1,4 +1,4 @@
-//! A socket to a broker, plain or under TLS, as one type.
+//! A socket to a broker, with or without TLS.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,18 +14,18 @@ use crate::uri::Endpoint;
 
 const CONNECT_SECONDS_MAX: u64 = 10;
 
-/// Whom to believe under TLS, and who we are there.
+/// How to verify the broker's certificate, and which client certificate to present.
 #[derive(Clone, Debug, Default)]
 #[cfg_attr(
     not(feature = "tls"),
     expect(dead_code, reason = "flags are understood by every build")
 )]
 pub(crate) struct TlsTrust {
-    /// Certificates that may sign the broker's; the system's when absent.
+    /// The file of trusted CA certificates; `None` for the system's.
     pub(crate) authorities: Option<PathBuf>,
-    /// Believe any certificate.
+    /// Accept any server certificate.
     pub(crate) insecure: bool,
-    /// Our certificate chain and key, for brokers that ask.
+    /// The client certificate chain and key, for brokers that request one.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
@@ -46,7 +46,7 @@ impl Link {
             .await
             .map_err(|_elapsed| unreachable(io::ErrorKind::TimedOut.into()))?
             .map_err(unreachable)?;
-        // A publish must not wait for the acknowledgement of the one before it.
+        // Disable Nagle's algorithm, so that a publish does not wait for the previous TCP ACK.
         socket.set_nodelay(true)?;
         if endpoint.tls {
             return Self::under_tls(socket, endpoint, trust).await;

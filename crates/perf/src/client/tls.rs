@@ -1,4 +1,4 @@
-//! TLS for `amqps:` addresses. The only file that knows rustls.
+//! TLS for `amqps:` URIs. All rustls configuration is in this module.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{
 
 use super::{ClientFault, TlsTrust};
 
-/// Where Debian and most others keep the system's authorities.
+/// The system's CA bundle on Debian and most other distributions.
 const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 pub(crate) async fn connect(
@@ -61,7 +61,7 @@ fn authorities(trust: &TlsTrust) -> Result<RootCertStore, ClientFault> {
     let path = trust.authorities.as_deref();
     let path = path.unwrap_or_else(|| Path::new(SYSTEM_AUTHORITIES));
     let mut store = RootCertStore::empty();
-    // The system's file may hold certificates of forms that rustls does not take.
+    // The system's bundle may contain certificates that rustls cannot parse.
     let (taken, _refused) = store.add_parsable_certificates(certificates(path)?);
     if taken == 0 {
         let path = path.display();
@@ -84,7 +84,7 @@ fn tls_fault(fault: TlsError) -> ClientFault {
     ClientFault::Tls(fault.to_string())
 }
 
-/// Takes any certificate, since the user said so; signatures of the handshake are still checked.
+/// Accepts any certificate, for `--tls-insecure`. Handshake signatures are still verified.
 #[derive(Debug)]
 struct BelieveAll(Arc<CryptoProvider>);
 

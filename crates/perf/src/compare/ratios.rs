@@ -1,5 +1,5 @@
-//! What a comparison says in numbers: median, least and most of each figure, and the ratios of
-//! each target to the first, round by round. Pure arithmetic.
+//! The statistics of a comparison: the median, minimum and maximum of each metric, and the
+//! per-round ratios of the first target to each other target.
 
 use serde::Serialize;
 
@@ -7,7 +7,7 @@ use super::TargetResult;
 use crate::report::{RunReport, round};
 use crate::stats::Percentiles;
 
-/// A figure of a run that is worth comparing.
+/// A metric of a run that is compared between targets.
 #[derive(Clone, Copy)]
 pub(super) struct Figure {
     pub(super) name: &'static str,
@@ -104,7 +104,7 @@ pub(super) const FIGURES: &[Figure] = &[
     },
 ];
 
-/// Median, least and most of some rounds.
+/// The median, minimum and maximum over the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Spread {
     pub(crate) median: f64,
@@ -131,19 +131,19 @@ impl Spread {
     }
 }
 
-/// One figure over all targets.
+/// One metric across all targets.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct FigureComparison {
     pub(crate) figure: &'static str,
     pub(crate) unit: &'static str,
-    /// In the order of the targets; absent where no round gave it.
+    /// In the order of the targets; `None` if no round has the metric.
     pub(crate) targets: Vec<Option<Spread>>,
-    /// The first target's figure divided by another's, taken in the same round; in the order of
-    /// the other targets.
+    /// The first target's value divided by another's in the same round, in the order of the other
+    /// targets.
     pub(crate) ratios: Vec<Option<Spread>>,
 }
 
-/// Compares the targets in every figure that at least one of them has.
+/// Compares the targets in every metric that at least one of them has.
 pub(super) fn compare(results: &[TargetResult]) -> Vec<FigureComparison> {
     FIGURES
         .iter()
@@ -182,7 +182,7 @@ fn compare_figure(figure: &Figure, results: &[TargetResult]) -> FigureComparison
     }
 }
 
-/// Ratios of rounds that both targets carried through.
+/// Returns the ratios for the rounds that both targets completed.
 fn pairwise(first: &[Option<f64>], other: &[Option<f64>]) -> Vec<f64> {
     first
         .iter()

@@ -1,4 +1,4 @@
-//! A comparison for people: as columns on a terminal, or as Markdown.
+//! Formats a comparison as plain text or Markdown tables.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use unicode_width::UnicodeWidthStr;
 use super::ratios::{FigureComparison, Spread};
 use super::{Comparison, ScenarioResult};
 
-/// Columns that line up.
+/// Formats the comparison as aligned columns.
 pub(crate) fn plain(comparison: &Comparison) -> String {
     let mut text = String::new();
     for result in &comparison.scenarios {
@@ -33,7 +33,7 @@ pub(crate) fn plain(comparison: &Comparison) -> String {
     text
 }
 
-/// One table for each scenario, ratios first.
+/// Formats one Markdown table per scenario, with the ratios first.
 pub(crate) fn markdown(comparison: &Comparison) -> String {
     let mut text = String::new();
     for result in &comparison.scenarios {
@@ -88,7 +88,7 @@ fn cell(spread: Option<Spread>) -> String {
     }
 }
 
-/// Three digits or more, thousands set apart.
+/// Formats a number with at least three digits and with thousands separators.
 fn short(number: f64) -> String {
     if number.abs() < 100.0 {
         let digits = if number.abs() < 10.0 { 2 } else { 1 };
@@ -115,7 +115,7 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
         .collect()
 }
 
-/// What the columns do not show: refusals, crashes, findings.
+/// Returns the notes below a table: failed rounds and verification findings.
 fn notes(result: &ScenarioResult) -> Vec<String> {
     let mut notes = Vec::new();
     for target in &result.targets {

@@ -1,4 +1,4 @@
-//! The flags that describe a load. A scenario of `compare` is made of the same flags.
+//! The flags that describe a workload. A scenario of `compare` consists of the same flags.
 
 use clap::{Args, ValueEnum};
 
@@ -271,7 +271,7 @@ pub(crate) struct LoadOptions {
     pub(crate) churn: Option<Churn>,
 }
 
-/// Flags that cannot be carried out together, or numbers that cannot be.
+/// Conflicting flags, or a value that is out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OptionFault {
     #[error("--{0} must be greater than 0")]
@@ -318,7 +318,7 @@ pub(crate) enum OptionFault {
 }
 
 impl LoadOptions {
-    /// How many confirms may be outstanding; 0 without confirms.
+    /// Returns how many confirms may be outstanding; 0 if confirms are off.
     pub(crate) fn window(&self) -> u32 {
         if self.confirm_per_publish {
             1
@@ -327,12 +327,12 @@ impl LoadOptions {
         }
     }
 
-    /// Channels that publish.
+    /// Returns the number of publishing channels.
     pub(crate) fn publishing_channels(&self) -> u32 {
         self.producers.saturating_mul(self.connections_per_producer)
     }
 
-    /// The names of the queues.
+    /// Returns the names of the queues.
     pub(crate) fn queue_names(&self) -> Vec<String> {
         if self.queues == 1 && !self.queue.contains("%d") {
             return vec![self.queue.clone()];
@@ -347,7 +347,7 @@ impl LoadOptions {
             .collect()
     }
 
-    /// Checks what the flags' own types cannot.
+    /// Checks the rules that the flags' types cannot express.
     pub(crate) fn check(&self) -> Result<(), OptionFault> {
         self.check_numbers()?;
         if self.producers == 0 && (self.consumers == 0 || self.churn.is_some()) {

@@ -1,4 +1,4 @@
-//! Which broker: how to reach it, and which process and folder to watch.
+//! Options for the broker under test: how to connect, and which process and directory to measure.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -60,7 +60,7 @@ pub(crate) struct Target {
     pub(crate) data_dir: Option<PathBuf>,
 }
 
-/// Why a text names no target.
+/// An invalid `--target`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TargetFault {
     #[error(

@@ -1,19 +1,25 @@
-//! The course of a run as a rule book: when consumers start, when producers stop, when all has
-//! arrived. Pure: time and counts are arguments, orders are the result.
+//! The state machine of a run. It does no I/O: it takes the time and the counters, and returns
+//! directives for the connections.
+//!
+//! A run has four phases. In `Subscribing`, producers wait until the consumers have subscribed,
+//! unless consuming is delayed. `Publishing` lasts until every producer has stopped and received
+//! its outstanding confirms. `Draining` waits for the published messages to arrive, and records how
+//! that wait ended, which decides whether missing messages count as lost. In `Finishing`, consumers
+//! settle and close. A run that makes no progress for too long is abandoned.
 
 use crate::clock::{NS_PER_MS, NS_PER_SECOND, seconds_to_ns};
 use crate::control::{Order, Orders};
 use crate::options::LoadOptions;
 use crate::stats::Counts;
 
-/// A run in which nothing at all moves for so long is given up.
+/// A run that makes no progress for this long is abandoned.
 const STALL_NS_MAX: u64 = 120 * NS_PER_SECOND;
-/// How long a verified run listens for duplicates after everything arrived.
+/// How long a verified run waits for duplicates after all messages have arrived.
 const LATE_DUPLICATE_NS: u64 = 300 * NS_PER_MS;
 /// How long consumers may take to settle and close.
 const FINISH_NS_MAX: u64 = 10 * NS_PER_SECOND;
 
-/// The numbers that decide.
+/// The limits and delays that control the phases.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Schedule {
     pub(crate) producers: u64,
@@ -26,9 +32,9 @@ pub(crate) struct Schedule {
     pub(crate) drain_ns_max: u64,
     pub(crate) idle_ns_max: u64,
     pub(crate) verify: bool,
-    /// Bodies carry sequence numbers, so that first arrivals can be counted.
+    /// Whether bodies carry sequence numbers, so that distinct messages can be counted.
     pub(crate) identified: bool,
-    /// How many queues get each message.
+    /// How many queues receive each message.
     pub(crate) copies: u64,
 }
 
@@ -51,24 +57,24 @@ impl Schedule {
     }
 }
 
-/// How the waiting for what was published ended.
+/// How the wait for the published messages ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Drain {
-    /// Everything arrived.
+    /// All messages arrived.
     Complete,
-    /// Nothing arrived any more, though something is missing.
+    /// Messages are missing, but none arrived for the idle timeout.
     Idle,
-    /// The time for it was over while messages still arrived.
+    /// The drain timed out while messages were still arriving.
     CutShort,
-    /// There is nobody to consume, or nothing was published.
+    /// The run has no consumers or no producers, so there was no drain.
     NotAwaited,
-    /// The user interrupted, or the run was given up.
+    /// The user interrupted the run, or it was abandoned.
     Interrupted,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Consumers subscribe; producers wait for them.
+    /// Consumers subscribe while producers wait for them.
     Subscribing,
     Publishing,
     Draining {
@@ -111,7 +117,7 @@ impl Steps {
         }
     }
 
-    /// Looks at the clock and the counts, and answers the orders in force.
+    /// Advances the state machine and returns the current directives.
     pub(crate) fn step(&mut self, now_ns: u64, counts: &Counts) -> Orders {
         self.watch_movement(now_ns, counts);
         self.start_consumers_if_due(now_ns, counts);
@@ -130,8 +136,8 @@ impl Steps {
         self.orders
     }
 
-    /// The first interruption stops publishing and waits no longer than the answers need; the
-    /// second leaves everything.
+    /// Handles a signal. The first stops publishing and waits only for outstanding confirms. The
+    /// second abandons the run.
     pub(crate) fn interrupt(&mut self, now_ns: u64) {
         if self.interrupted {
             self.orders.abandon = true;
@@ -141,7 +147,7 @@ impl Steps {
         self.stop_ns.get_or_insert(now_ns);
     }
 
-    /// How the drain ended, once it has.
+    /// Returns how the drain ended; `None` until it has.
     pub(crate) fn drain(&self) -> Option<Drain> {
         match self.stage {
             Stage::Finishing { drain, .. } => Some(drain),
@@ -149,12 +155,12 @@ impl Steps {
         }
     }
 
-    /// Whether the run was given up because nothing moved.
+    /// Returns whether the run was abandoned for lack of progress.
     pub(crate) fn stalled(&self) -> bool {
         self.stalled
     }
 
-    /// Publishing and draining are over; what follows is closing.
+    /// Returns whether publishing and draining are over and the connections are closing.
     pub(crate) fn is_finishing(&self) -> bool {
         matches!(self.stage, Stage::Finishing { .. })
     }
@@ -165,7 +171,7 @@ impl Steps {
         {
             self.last_arrival_ns = now_ns;
         }
-        // Empty answers to polls are no movement.
+        // Empty replies to `basic.get` are not progress.
         let moving = Counts {
             empty_gets: 0,
             ..*counts
@@ -250,7 +256,7 @@ impl Steps {
             };
             return;
         }
-        // Producers that were stopped wait for their answers, but not for ever.
+        // Stopped producers wait for their confirms, but only for a limited time.
         let patience_ns = self.schedule.drain_ns_max.max(self.schedule.idle_ns_max);
         if self.stop_ns.is_some() && now_ns.saturating_sub(self.last_move_ns) > patience_ns {
             self.stalled = true;
@@ -292,7 +298,7 @@ impl Steps {
         }
         let consuming_since_ns = match self.orders.consume {
             Order::Go { since_ns } => since_ns,
-            // Nobody consumes yet, so nothing can be idle.
+            // Consuming has not started, so the idle timeout does not run yet.
             _ => now_ns,
         };
         let quiet_since_ns = self.last_arrival_ns.max(consuming_since_ns);

@@ -1,4 +1,4 @@
-//! Courses told as stories: counts go in, orders come out.
+//! Tests that feed counters to the state machine and check its directives.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The report's shape, and what it makes of the evidence.
+//! Tests of the report's JSON fields and of how its values are computed.
 
 use super::*;
 use crate::process::ProcessSample;

@@ -1,4 +1,4 @@
-//! A run's result for people: what matters first, what does not apply left out.
+//! Formats a run's report as text, with the main results first and without lines that do not apply.
 
 use std::fmt::Write;
 
@@ -7,7 +7,6 @@ use crate::stats::Percentiles;
 
 const MEBIBYTE: f64 = 1_048_576.0;
 
-/// Lines for standard output.
 pub(crate) fn run_text(report: &RunReport) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.

@@ -1,5 +1,7 @@
-//! A consumer: takes deliveries (pushed, or polled with basic.get), times and checks them, and
-//! settles them.
+//! The consumer role. It receives deliveries, by subscription or with `basic.get`, measures their
+//! latency, verifies them and settles them.
+//!
+//! A delivery that is not requeued is called *kept*.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,40 +17,41 @@ use crate::client::ClientFault;
 use crate::control::Order;
 use crate::verify::{OrderCheck, Sighting, Witness};
 
-/// A channel that is closed so soon was closed with its acks stored. A broker that cannot store them, cut off from
-/// the others say, keeps nobody for ever: it closes the channel later all the same, and they may come to nothing.
+/// If `channel.close-ok` arrives within this time, the channel's acks are known to be stored. A
+/// broker that cannot store them, for example because it is partitioned from its cluster,
+/// eventually replies anyway, and the acks may then be lost.
 const CLOSED_IN_PEACE_NS: u64 = 400_000_000;
 
-/// How messages come.
+/// How the consumer receives messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Intake {
     Push,
-    /// basic.get, with a pause after an empty answer.
+    /// With `basic.get`, pausing after an empty reply.
     Poll {
         pause_ns: u64,
     },
 }
 
-/// What a consumer is to do.
+/// The configuration of a consumer.
 pub(crate) struct ConsumerPlan {
     pub(crate) channel: u16,
     pub(crate) mark: RunMark,
-    /// Number and name of each queue.
+    /// The index and name of each queue.
     pub(crate) queues: Vec<(u32, String)>,
     pub(crate) intake: Intake,
-    /// Acknowledge every so many deliveries; 0 lets the broker do it.
+    /// Send an ack after this many deliveries; 0 means automatic acknowledgement.
     pub(crate) ack_every: u32,
-    /// Send every so many first deliveries back; 0 none.
+    /// Requeue every Nth first-time delivery; 0 means none.
     pub(crate) requeue_every: u32,
-    /// Send back what was sent back before, too.
+    /// Whether to also requeue redelivered messages.
     pub(crate) requeue_again: bool,
-    /// Never settle every so many deliveries, the first one to begin with; 0 none.
+    /// Never settle every Nth delivery, starting with the first; 0 means none.
     pub(crate) stuck_every: u64,
-    /// Settle a message when so many more have come.
+    /// Settle a message only after this many more have arrived.
     pub(crate) lag: usize,
-    /// How long a message takes; 0 no time.
+    /// The simulated processing time per message; 0 means none.
     pub(crate) service_ns: u64,
-    /// Compare bodies with this.
+    /// If set, bodies are compared with this filler.
     pub(crate) filler: Option<Filler>,
     pub(crate) witness: Arc<dyn Witness>,
 }
@@ -57,20 +60,20 @@ pub(crate) struct Consumer {
     plan: ConsumerPlan,
     stage: Stage,
     subscribed: usize,
-    /// Which queue is asked next.
+    /// The index of the queue for the next `basic.get`.
     next_get: usize,
     get: Get,
     incoming: Incoming,
     service: Option<Service<Delivery>>,
     first_deliveries: u32,
-    /// Asked of the witness once.
+    /// Cached from `DeliveryObserver::tracks_acks`.
     wants_certainty: bool,
-    /// Deliveries since the last ack, and the last of them.
+    /// The number of deliveries since the last ack, and the tag of the latest.
     unacked: u32,
     unacked_tag: u64,
-    /// Deliveries that are settled later, of a consumer that holds some back.
+    /// The tags of deliveries whose ack is delayed by `--lag` or `--stuck-every`.
     held: VecDeque<u64>,
-    /// Deliveries that were judged, stuck or held, so far.
+    /// The number of deliveries that `hold` has seen.
     judged: u64,
     sightings: Vec<Sighting>,
     remembered: Vec<Sighting>,
@@ -159,7 +162,8 @@ impl Consumer {
         turn.tally.counts.consumers_ready += 1;
     }
 
-    /// Acknowledges the rest and closes; what was not served goes back to its queue.
+    /// Acknowledges the remaining processed deliveries and closes the channel. The broker requeues
+    /// the unprocessed ones.
     fn finish(&mut self, turn: &mut Turn<'_>) {
         if self.unacked > 0 {
             self.ack_all(turn);
@@ -280,7 +284,7 @@ impl Consumer {
         self.take_unless_closing(arrived, turn);
     }
 
-    /// After close was sent, what still comes is not kept: it goes back to its queue.
+    /// Ignores deliveries that arrive after `channel.close` was sent. The broker requeues them.
     #[inline(always)]
     fn take_unless_closing(&mut self, arrived: Option<Arrived>, turn: &mut Turn<'_>) {
         if let Some(arrived) = arrived
@@ -319,7 +323,7 @@ impl Consumer {
                 }
                 delivery.sighting = Some(sighting);
             }
-            // Bodies too small for a stamp are nobody's.
+            // A body that is too small for a stamp cannot be attributed, so it is not foreign.
             None => counts.foreign += u64::from(arrived.body_bytes >= IDENTITY_BYTES),
         }
         match &mut self.service {
@@ -356,7 +360,8 @@ impl Consumer {
         }
     }
 
-    /// Keeps a delivery back, for ever or for a while, and acknowledges those whose while is over.
+    /// Delays a delivery's ack, forever or until it is `lag` deliveries old, and sends the acks
+    /// that are due.
     fn hold(&mut self, tag: u64, turn: &mut Turn<'_>) {
         let number = self.judged;
         self.judged += 1;
@@ -369,11 +374,11 @@ impl Consumer {
         }
     }
 
-    /// Acknowledges all that are held back but the last `kept`.
+    /// Acknowledges all held deliveries except the last `kept`.
     fn ack_held(&mut self, kept: usize, turn: &mut Turn<'_>) {
         let due = self.held.len().saturating_sub(kept);
         turn.tally.counts.acknowledged += due as u64;
-        // What is stuck lies in between: an ack of several would take it along.
+        // Ack singly if there are stuck deliveries, because a multiple ack would include them.
         let at_once = match self.plan.stuck_every {
             0 => due,
             _ => 1,
@@ -391,8 +396,8 @@ impl Consumer {
         }
     }
 
-    /// Unless the plan says so, only first deliveries are sent back, so that every message is kept in the
-    /// end.
+    /// Returns whether to requeue a delivery. Without `requeue_again`, only first-time deliveries
+    /// are requeued, so that every message is eventually kept.
     fn wants_back(&mut self, delivery: Delivery) -> bool {
         let again = delivery.redelivered && !self.plan.requeue_again;
         if self.plan.requeue_every == 0 || again {
@@ -444,7 +449,7 @@ impl Consumer {
     }
 }
 
-/// The consumer tag is the queue's number.
+/// Parses the queue index from a consumer tag.
 fn queue_of(consumer_tag: &[u8]) -> Result<u32, ClientFault> {
     let tag = String::from_utf8_lossy(consumer_tag);
     tag.parse()

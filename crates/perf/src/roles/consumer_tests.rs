@@ -1,4 +1,4 @@
-//! A consumer without a socket: what it answers to deliveries, and what it counts.
+//! Tests of the consumer role without a socket: the frames that it sends and what it counts.
 
 use std::sync::Mutex;
 
@@ -10,7 +10,7 @@ use crate::control::Orders;
 use crate::random::Random;
 use crate::stats::Tally;
 
-/// Remembers what it was told.
+/// An observer that records the sequence numbers passed to it.
 #[derive(Default)]
 struct Notes {
     arrived: Mutex<Vec<u64>>,
@@ -52,7 +52,8 @@ fn mark() -> RunMark {
 }
 
 impl Bench {
-    /// A consumer that consumes already; what it sent so far is forgotten.
+    /// Creates a consumer that has already subscribed, and discards the frames that it sent to do
+    /// so.
     fn consuming(change: impl FnOnce(&mut ConsumerPlan)) -> Self {
         let notes = Arc::new(Notes::default());
         let mut plan = ConsumerPlan {
@@ -112,7 +113,7 @@ impl Bench {
         self.sent()
     }
 
-    /// The methods sent since the last look.
+    /// Returns the methods sent since the last call.
     fn sent(&mut self) -> Vec<Method<'static>> {
         let decoder = FrameDecoder::new(0);
         let bytes = std::mem::take(&mut self.out);

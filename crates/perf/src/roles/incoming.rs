@@ -1,10 +1,10 @@
-//! Putting a delivery together: its method, its header, the pieces of its body. Keeps no body: its
-//! stamp is read and its filler compared as the pieces come.
+//! Assembles a delivery from its method, header and body frames. The body is not stored: the stamp
+//! is read and the filler is checked as each frame arrives.
 
 use crate::body::{Filler, STAMP_BYTES, Stamp};
 use crate::verify::Sighting;
 
-/// The delivery that is coming, if any.
+/// The delivery that is being received, if any.
 #[derive(Debug, Default)]
 pub(super) struct Incoming(Option<Partial>);
 
@@ -14,13 +14,13 @@ struct Partial {
     got_bytes: usize,
 }
 
-/// A whole delivery.
+/// A completely received delivery.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrived {
     pub(super) delivery: Delivery,
     pub(super) body_bytes: usize,
     pub(super) stamp: Option<Stamp>,
-    /// The body is filler behind its stamp, as far as it was compared.
+    /// False if the body was compared with the filler and differs from it.
     pub(super) intact: bool,
 }
 
@@ -29,12 +29,12 @@ pub(super) struct Delivery {
     pub(super) tag: u64,
     pub(super) redelivered: bool,
     pub(super) queue: u32,
-    /// Which message of this run it is.
+    /// The message's identity, if it belongs to this run.
     pub(super) sighting: Option<Sighting>,
 }
 
 impl Incoming {
-    /// The method came.
+    /// Starts a delivery when its method frame arrives.
     pub(super) fn begin(&mut self, tag: u64, redelivered: bool, queue: u32) {
         let delivery = Delivery {
             tag,
@@ -54,7 +54,7 @@ impl Incoming {
         });
     }
 
-    /// The header came; an empty body makes the delivery whole.
+    /// Handles the content header. Returns the delivery if its body is empty.
     #[inline(always)]
     pub(super) fn header(&mut self, body_bytes: u64) -> Option<Arrived> {
         let partial = self.0.as_mut()?;
@@ -62,12 +62,14 @@ impl Incoming {
         self.whole()
     }
 
-    /// A piece of the body came; compared with `filler` if there is one.
+    /// Handles a body frame, comparing it with `filler` if there is one. Returns the delivery once
+    /// it is complete.
     #[inline(always)]
     pub(super) fn piece(&mut self, piece: &[u8], filler: Option<&Filler>) -> Option<Arrived> {
         let Partial { arrived, got_bytes } = self.0.as_mut()?;
         if *got_bytes == 0 {
-            // The first piece holds the stamp: no frame is smaller than 4 KiB.
+            // The first body frame holds the whole stamp, because the frame size limit is at least
+            // 4 KiB.
             arrived.stamp = Stamp::read(&piece[..piece.len().min(STAMP_BYTES)]);
         }
         if let Some(filler) = filler {

@@ -1,7 +1,8 @@
-//! A producer: what it publishes when, and what the broker says of it.
+//! The publisher role. It decides what to publish and when, and handles confirms, nacks and
+//! returns.
 //!
-//! Sequences count from `first_sequence`; on a channel with confirms the delivery tag is the
-//! place in that count, from 1 on.
+//! Sequence numbers start at `first_sequence`. With confirms, delivery tag 1 is that first message,
+//! tag 2 the next, and so on.
 
 use amqp::protocol::{AMQPClass, channel, tx};
 use amqp::{BasicAck, BasicNack, Method, encode_method};
@@ -16,29 +17,29 @@ use crate::control::Order;
 use crate::pacing::Pacing;
 use crate::verify::Published;
 
-/// How the broker answers for publishes.
+/// How the broker acknowledges publishes.
 pub(crate) enum Answers {
     None,
     Confirms(ConfirmWindow),
     Transactions(Transaction),
 }
 
-/// What a producer is to do.
+/// The configuration of a producer.
 pub(crate) struct PublisherPlan {
     pub(crate) channel: u16,
     pub(crate) producer: u16,
     pub(crate) mark: RunMark,
     pub(crate) first_sequence: u64,
-    /// How many to publish; until told to stop when absent.
+    /// How many messages to publish; `None` to publish until stopped.
     pub(crate) quota: Option<u64>,
     pub(crate) answers: Answers,
-    /// Messages a second.
+    /// Messages per second.
     pub(crate) rate: Option<f64>,
-    /// Moves the grid of due times, so that producers do not publish all at once.
+    /// Shifts the schedule, so that producers do not all publish at the same instant.
     pub(crate) rate_offset_ns: u64,
     pub(crate) sizes: SizeDraw,
     pub(crate) filler: Filler,
-    /// Exchange and routing key of each target, served in turn.
+    /// The exchange and routing key of each target. Targets are used round-robin.
     pub(crate) targets: Vec<(String, String)>,
     pub(crate) mandatory: bool,
     pub(crate) properties: Vec<u8>,
@@ -58,9 +59,9 @@ pub(crate) struct Publisher {
     filler: Filler,
     templates: Vec<Template>,
     stage: Stage,
-    /// The broker said channel.flow.
+    /// Whether the broker has paused this channel with `channel.flow`.
     paused: bool,
-    /// The next piece of a body is the first of a returned message's.
+    /// Whether the next body frame is the first of a returned message.
     return_begins: bool,
     record: Published,
 }
@@ -69,7 +70,7 @@ pub(crate) struct Publisher {
 enum Stage {
     Waiting,
     Publishing,
-    /// Published what was to be published; answers are outstanding.
+    /// Publishing has ended; waiting for outstanding confirms or a commit.
     Settling,
     Closing,
     Done,
@@ -132,8 +133,8 @@ impl Publisher {
         wake_ns
     }
 
-    /// Publishes what may go now; answers when the next message is due, if that is the reason to
-    /// stop.
+    /// Publishes as many messages as are allowed now. If the rate limit stopped it, returns when to
+    /// continue.
     fn publish(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         while self.may_publish(turn) {
             let at_ns = match &mut self.pacing {
@@ -297,13 +298,13 @@ impl Publisher {
         turn.tally.last.confirmed_ns = turn.now_ns;
     }
 
-    /// The content of a returned message begins.
+    /// Handles the content header of a returned message.
     pub(crate) fn on_header(&mut self) {
         self.return_begins = true;
     }
 
     pub(crate) fn on_body(&mut self, piece: &[u8]) {
-        // The first piece tells which message came back; the others are dropped.
+        // The first body frame identifies the returned message; the others are ignored.
         if !std::mem::take(&mut self.return_begins) {
             return;
         }
@@ -313,7 +314,7 @@ impl Publisher {
         }
     }
 
-    /// Publishes whose answer is outstanding.
+    /// Returns the number of publishes that are not yet confirmed or committed.
     fn awaited(&self) -> u64 {
         match &self.answers {
             Answers::None => 0,
@@ -326,7 +327,8 @@ impl Publisher {
         self.stage == Stage::Done
     }
 
-    /// What was published; what the broker gave no word on need not arrive.
+    /// Returns what was published. Unconfirmed and uncommitted messages are exempt from the loss
+    /// check.
     pub(crate) fn into_record(mut self) -> PublishRecord {
         let unanswered = self.awaited();
         match &self.answers {
@@ -352,13 +354,13 @@ impl Publisher {
     }
 }
 
-/// A producer's account of what it did.
+/// What one producer published.
 #[derive(Debug)]
 pub(crate) struct PublishRecord {
     pub(crate) producer: u16,
     pub(crate) first_sequence: u64,
     pub(crate) published: Published,
-    /// Publishes that the broker gave no word on.
+    /// Publishes that were neither confirmed, nacked nor committed.
     pub(crate) unanswered: u64,
 }
 

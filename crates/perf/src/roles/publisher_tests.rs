@@ -1,4 +1,5 @@
-//! A producer without a socket: what it appends, and how it takes the broker's answers.
+//! Tests of the publisher role without a socket: the frames that it sends and how it handles
+//! replies.
 
 use amqp::{BasicReturn, FrameDecoder, FrameKind, OtherMethod};
 
@@ -7,7 +8,7 @@ use crate::control::Orders;
 use crate::random::Random;
 use crate::stats::Tally;
 
-/// A producer and the world around it.
+/// A publisher with the state that the driver would provide.
 struct Bench {
     publisher: Publisher,
     orders: Orders,
@@ -66,7 +67,7 @@ impl Bench {
         act(&mut self.publisher, &mut turn)
     }
 
-    /// Pumps once and answers what was appended.
+    /// Pumps once and returns the methods that were sent.
     fn pump(&mut self, now_ns: u64, batch: u32) -> Vec<String> {
         self.with_turn(now_ns, batch, Publisher::pump);
         let sent = names(&self.out);
@@ -81,7 +82,7 @@ impl Bench {
     }
 }
 
-/// The methods among the frames.
+/// Returns a name for each method frame: the routing key of a publish, otherwise the `Debug` form.
 fn names(frames: &[u8]) -> Vec<String> {
     let decoder = FrameDecoder::new(0);
     let mut rest = frames;

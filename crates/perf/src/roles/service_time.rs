@@ -1,12 +1,12 @@
-//! How long a consumer takes for a message: deliveries wait in line and are settled one by one.
-//! Pure: time is an argument.
+//! Simulates a consumer's processing time: deliveries wait in a queue and finish one at a time. The
+//! current time is passed in.
 
 use std::collections::VecDeque;
 
-/// How many deliveries may wait before nothing more is read.
+/// The consumer stops reading while this many deliveries are waiting.
 const LINE_MAX: usize = 65_536;
 
-/// Deliveries in the order they came.
+/// The deliveries that await processing, in arrival order.
 #[derive(Debug)]
 pub(crate) struct Service<T> {
     service_ns: u64,
@@ -23,12 +23,12 @@ impl<T> Service<T> {
         }
     }
 
-    /// A delivery that came at this time.
+    /// Adds a delivery that arrived at `at_ns`.
     pub(crate) fn arrive(&mut self, at_ns: u64, delivery: T) {
         self.line.push_back((at_ns, delivery));
     }
 
-    /// The next delivery whose service is over.
+    /// Removes the next delivery if its processing time has elapsed.
     pub(crate) fn finish(&mut self, now_ns: u64) -> Option<T> {
         let done_ns = self.next_done_ns()?;
         if done_ns > now_ns {
@@ -38,7 +38,7 @@ impl<T> Service<T> {
         self.line.pop_front().map(|(_, delivery)| delivery)
     }
 
-    /// When [`Service::finish`] will have something.
+    /// Returns when the next delivery will be finished.
     pub(crate) fn next_done_ns(&self) -> Option<u64> {
         let (arrived_ns, _) = self.line.front()?;
         let begun_ns = self.busy_until_ns.max(*arrived_ns);

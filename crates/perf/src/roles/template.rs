@@ -1,16 +1,16 @@
-//! A publish made beforehand: everything but stamp, size and filler of the body.
+//! Pre-encoded publish frames. Only the body and its size are filled in per message.
 
 use amqp::{BasicPublish, Content, FRAME_END, FrameEncoder, FrameKind, Properties};
 
 use crate::body::{Filler, STAMP_BYTES, stamped_bytes};
 
-/// Octets that an envelope adds to a payload, and where its size stands.
+/// The bytes that framing adds to a payload, and the offset of the payload size in a frame.
 const ENVELOPE_BYTES: usize = amqp::FRAME_ENVELOPE_BYTES;
 const ENVELOPE_SIZE_AT: usize = 3;
-/// Octets in front of the body size in a header frame: envelope, class, weight.
+/// The offset of the body size in a header frame, after the frame header, class id and weight.
 const BODY_SIZE_AT: usize = 7 + 2 + 2;
 
-/// Where and how to publish.
+/// The destination and flags of a publish.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Address<'a> {
     pub(crate) exchange: &'a str,
@@ -21,7 +21,7 @@ pub(crate) struct Address<'a> {
 #[derive(Debug)]
 pub(crate) struct Template {
     channel: u16,
-    /// Method frame and header frame.
+    /// The encoded method frame and header frame.
     prefix: Vec<u8>,
     body_size_at: usize,
     piece_bytes_max: usize,
@@ -55,7 +55,7 @@ impl Template {
         }
     }
 
-    /// Appends one publish with a body of so many bytes.
+    /// Appends one publish with a body of `body_bytes` bytes.
     pub(crate) fn append(
         &self,
         out: &mut Vec<u8>,
@@ -74,7 +74,8 @@ impl Template {
             out.extend_from_slice(stamp);
             out.extend_from_slice(&filler.bytes()[at + stamp.len()..end]);
             out.push(FRAME_END);
-            // The stamp is in the first piece: no frame is smaller than 4 KiB.
+            // The stamp fits in the first body frame, because the frame size limit is at least 4
+            // KiB.
             stamp = &[];
             at = end;
         }
@@ -100,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// Sends one body through the real decoder.
+    /// Encodes one publish and returns the body that the real decoder reads from it.
     fn round_trip(body_bytes: usize, frame_bytes_max: usize) -> Vec<u8> {
         let properties = PropertiesBuilder::new().delivery_mode(2).build();
         let address = Address {

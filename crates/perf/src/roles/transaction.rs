@@ -1,6 +1,6 @@
-//! Publishing in transactions: how many are in the open one, and since when.
+//! Tracks the publishes in a channel's open transaction, and their publish times.
 
-/// The largest transaction that can be asked for.
+/// The largest supported transaction, in messages.
 pub(crate) const TRANSACTION_MESSAGES_MAX: u32 = 100_000;
 
 #[derive(Debug)]
@@ -28,7 +28,8 @@ impl Transaction {
         self.published_ns.push(at_ns);
     }
 
-    /// Whether a commit is due: the transaction is full, or has something and nothing follows.
+    /// Returns whether to commit now: the transaction is full, or it is not empty and no more
+    /// publishes follow.
     pub(crate) fn commit_due(&self, nothing_follows: bool) -> bool {
         let open = self.published_ns.len();
         !self.committing && (open == self.size || (nothing_follows && open > 0))
@@ -38,13 +39,13 @@ impl Transaction {
         self.committing = true;
     }
 
-    /// The broker committed: the publish times of all that were in the transaction.
+    /// Handles `tx.commit-ok`. Returns the publish times of the committed messages.
     pub(crate) fn committed(&mut self) -> std::vec::Drain<'_, u64> {
         self.committing = false;
         self.published_ns.drain(..)
     }
 
-    /// How many are not committed.
+    /// Returns the number of uncommitted messages.
     pub(crate) fn open(&self) -> u64 {
         self.published_ns.len() as u64
     }

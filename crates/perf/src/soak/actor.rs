@@ -1,5 +1,6 @@
-//! A producer or a consumer of a soak: lives for a random while with random habits, ends in peace
-//! or by dropping its socket, and begins anew.
+//! The producers and consumers of a soak test. Each runs a series of *sessions*. A session is one
+//! connection with a random duration and random settings, which ends with a clean close or by
+//! dropping the socket.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -25,15 +26,15 @@ use crate::workers::{select_confirms, set_prefetch};
 const CHANNEL: u16 = 1;
 pub(super) const BODY_BYTES_MAX: usize = 20_000;
 const LIFE_MS: (u64, u64) = (100, 3_000);
-/// How long an ending in peace may take before the socket is dropped after all.
+/// How long a clean close may take before the socket is dropped.
 const PEACE_SECONDS_MAX: u64 = 20;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
-/// Percent of lives that end without a word.
+/// The percentage of sessions that end by dropping the socket.
 const DROPPED_PERCENT: u64 = 40;
-/// Different complaints of brokers that are kept.
+/// The most distinct error messages that are kept.
 const COMPLAINTS_MAX: usize = 16;
 
-/// What all actors share.
+/// The state that all actors share.
 pub(super) struct Stage {
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) client: ClientOptions,
@@ -46,7 +47,7 @@ pub(super) struct Stage {
     pub(super) diary: Mutex<Diary>,
 }
 
-/// What happened so far.
+/// The totals of the soak test so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Diary {
     pub(super) counts: Counts,
@@ -80,7 +81,7 @@ impl Stage {
     }
 }
 
-/// How a life goes on the outside.
+/// The duration, ending and write batch size of one session.
 #[derive(Clone, Copy, Debug)]
 struct Life {
     length: Duration,
@@ -98,7 +99,7 @@ impl Life {
     }
 }
 
-/// Publishes life after life until it is over.
+/// Runs publisher sessions until the test is over.
 pub(super) async fn produce(
     stage: Arc<Stage>,
     producer: u16,
@@ -149,7 +150,7 @@ pub(super) async fn produce(
     }
 }
 
-/// Consumes life after life until it is over.
+/// Runs consumer sessions until the test is over.
 pub(super) async fn consume(
     stage: Arc<Stage>,
     number: usize,
@@ -161,7 +162,8 @@ pub(super) async fn consume(
         let prefetch = random.between(1, 500);
         let requeue_every = [0, 3, 10][random.between(0, 2) as usize];
         let service_ns = [0, 0, 50_000][random.between(0, 2) as usize];
-        // The number decides in the first round, so that no queue is left without a consumer.
+        // The queue is derived from the consumer's number, so that consumers spread over the
+        // queues.
         let queue = (number as u64 + random.between(0, 1)) % stage.queues.len() as u64;
         let habits = Habits {
             queue: queue as u32,
@@ -179,7 +181,7 @@ pub(super) async fn consume(
     }
 }
 
-/// Consumes one queue, keeping everything, until it is over.
+/// Consumes and acknowledges everything in one queue until the drain is over.
 pub(super) async fn drain(stage: Arc<Stage>, queue: u32, mut over: watch::Receiver<bool>) {
     let habits = Habits {
         queue,
@@ -203,7 +205,7 @@ pub(super) async fn drain(stage: Arc<Stage>, queue: u32, mut over: watch::Receiv
     }
 }
 
-/// How a consumer behaves.
+/// The settings of one consumer session.
 #[derive(Clone, Copy, Debug)]
 struct Habits {
     queue: u32,
@@ -245,18 +247,19 @@ async fn connect(stage: &Stage, number: usize) -> Result<Connection, ClientFault
     Ok(connection)
 }
 
-/// A broker that is away may come back: that is part of a soak.
+/// Records a connection error and pauses. The broker may come back, because restarts are part of a
+/// soak test.
 async fn pause_after(stage: &Stage, fault: &ClientFault, over: &mut watch::Receiver<bool>) {
     stage.complain(fault);
     wait_until_over(over, RECONNECT_PAUSE).await;
 }
 
 async fn wait_until_over(over: &mut watch::Receiver<bool>, at_most: Duration) {
-    // Either way the caller goes on; a vanished sender means that it is over.
+    // The caller continues in either case. A dropped sender means that the test is over.
     let _over_or_elapsed = tokio::time::timeout(at_most, over.wait_for(|over| *over)).await;
 }
 
-/// One life: from the first publish or delivery to the end, whichever way.
+/// Runs one session until it ends, and records its outcome.
 async fn live(
     stage: &Stage,
     connection: Connection,

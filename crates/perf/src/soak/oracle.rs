@@ -1,15 +1,18 @@
-//! Accounts for every message of a soak: confirmed or not, kept or not, surely acknowledged or
-//! not; and says what a broker may never do. Knows no sockets.
+//! Tracks every message of a soak test and detects violations of the delivery guarantees.
 //!
-//! | the broker may | it may not |
+//! For each message the oracle records whether it was confirmed, kept by a consumer, and *settled*.
+//! A message is settled if its ack is known to be stored, because the channel closed cleanly and
+//! promptly after the ack.
+//!
+//! | The broker may | It must not |
 //! |---|---|
-//! | deliver again, marked as redelivered, what was not surely acknowledged | deliver twice without the mark |
-//! | deliver or lose what it did not confirm | lose what it confirmed |
-//! | | deliver again what was surely acknowledged: the channel was closed in peace, and soon, after the ack |
-//! | | deliver what was never published |
+//! | redeliver an unsettled message with the redelivered flag | deliver a message twice without the flag |
+//! | deliver or lose an unconfirmed message | lose a confirmed message |
+//! | | redeliver a settled message |
+//! | | deliver a message that was never published |
 //!
-//! A delivery is judged when it arrives, and marks in whatever order: across a change of the leader two consumers may have
-//! the same message in hand, and the first may be the slower.
+//! A delivery is checked when it arrives, and the other facts may be recorded in any order. After a
+//! leader change, two consumers may hold the same message, and the first may be the slower one.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -23,18 +26,18 @@ const KEPT: u8 = 2;
 const SETTLED: u8 = 4;
 const CAME_UNMARKED: u8 = 8;
 
-/// Messages of one producer that are accounted for; a soak ends before it publishes more.
+/// The most messages that are tracked per producer. A producer stops when it reaches this number.
 pub(crate) const MESSAGES_PER_PRODUCER_MAX: u64 = 100_000_000;
 const EXAMPLES_MAX: usize = 8;
 
-/// One producer's messages.
+/// The state of one producer's messages.
 #[derive(Debug, Default)]
 struct Account {
-    /// The first sequence of each of its channels.
+    /// The first sequence number of each of its channels.
     channels: std::collections::BTreeSet<u64>,
-    /// What is known of each message, by sequence.
+    /// The state flags of each message, indexed by sequence number.
     known: Vec<u8>,
-    /// Sequences below this were published.
+    /// Sequence numbers below this were published.
     published: u64,
 }
 
@@ -51,18 +54,18 @@ pub(crate) struct Oracle {
     violations: Mutex<Violations>,
 }
 
-/// What the oracle says at the end.
+/// The violations found by the end of the test.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Judgement {
-    /// Confirmed and never seen.
+    /// Confirmed but never consumed.
     pub(crate) lost: u64,
-    /// Surely acknowledged and delivered again.
+    /// Delivered again after being settled.
     pub(crate) settled_again: u64,
-    /// Delivered again without the mark.
+    /// Delivered again without the redelivered flag.
     pub(crate) unmarked_again: u64,
-    /// Delivered though never published.
+    /// Delivered but never published.
     pub(crate) invented: u64,
-    /// The first of them, with what was wrong.
+    /// Descriptions of the first violations.
     pub(crate) examples: Vec<String>,
 }
 
@@ -80,7 +83,7 @@ impl Oracle {
         }
     }
 
-    /// A producer stopped: what it published, and what the broker said of it.
+    /// Records which messages a finished publisher session published and which were confirmed.
     pub(crate) fn published(&self, record: &PublishRecord) {
         let Some(mut account) = self.account(record.producer) else {
             return;
@@ -94,7 +97,7 @@ impl Oracle {
         }
     }
 
-    /// How many confirmed messages nobody has kept yet.
+    /// Returns the number of confirmed messages that no consumer has kept yet.
     pub(crate) fn missing(&self) -> u64 {
         self.count(|known| known & (CONFIRMED | KEPT) == CONFIRMED)
     }
@@ -131,7 +134,8 @@ impl Oracle {
         judgement
     }
 
-    /// What the producer left unread in a dropped connection may still come behind this sequence.
+    /// Records that a producer's new channel starts at `sequence`. Order is not checked across
+    /// channels, because the broker may still read earlier messages from the dropped connection.
     pub(crate) fn channel_begins(&self, producer: u16, sequence: u64) {
         if let Some(mut account) = self.account(producer) {
             account.channels.insert(sequence);
@@ -202,9 +206,9 @@ impl Witness for Oracle {
 }
 
 impl Oracle {
-    /// Adds to what is known of a message, and answers what was before.
+    /// Adds flags to a message's state and returns its previous state.
     fn learn(&self, sighting: &Sighting, news: u8) -> Option<u8> {
-        // An absurd number can only be a damaged body, which is counted as such.
+        // Such a large number can only come from a corrupted body, which is counted separately.
         if sighting.sequence >= MESSAGES_PER_PRODUCER_MAX {
             return None;
         }

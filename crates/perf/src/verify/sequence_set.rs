@@ -1,24 +1,25 @@
-//! Sets of sequence numbers that cost a bit or less per message.
+//! Sets of sequence numbers that use at most one bit per message.
 
 use std::collections::VecDeque;
 
 const BITS: u64 = 64;
-/// How far a number may lie ahead of the gapless beginning: 2^28 numbers, 32 MiB of bits.
+/// How far a number may be ahead of the contiguous prefix: 2^28 numbers, or 32 MiB of bits.
 const AHEAD_WORDS_MAX: u64 = 1 << 22;
 
-/// What adding a number to [`Seen`] showed.
+/// The result of inserting a number into a `SeenSet`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sight {
     First,
     Again,
-    /// Too far ahead to be one of ours; not added.
+    /// Too far ahead to be valid, so it was not inserted.
     Absurd,
 }
 
-/// Numbers seen so far. The gapless beginning takes no memory, so a run in order takes none.
+/// The numbers seen so far. The contiguous prefix is not stored, so in-order delivery needs almost
+/// no memory.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// Words in front of `words`, all of whose numbers were seen.
+    /// The number of completely filled words that precede `words`.
     full_words: u64,
     words: VecDeque<u64>,
 }
@@ -45,7 +46,7 @@ impl Seen {
         if fresh { Sight::First } else { Sight::Again }
     }
 
-    /// The numbers below `end` that were not seen.
+    /// Returns the numbers below `end` that were not seen.
     pub(crate) fn missing(&self, end: u64) -> impl Iterator<Item = u64> + '_ {
         let start = self.full_words * BITS;
         (start..end.max(start)).filter(move |number| {
@@ -55,7 +56,7 @@ impl Seen {
     }
 }
 
-/// Numbers picked from a long range, such as the refused publishes of a producer.
+/// A plain bitset of numbers from a long range, such as a producer's nacked publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SequenceSet {
     words: Vec<u64>,

@@ -1,4 +1,4 @@
-//! Planted losses, duplicates and reorderings, and what the ledgers make of them.
+//! Tests that injected losses, duplicates and reorderings are detected.
 
 use super::*;
 
@@ -26,7 +26,7 @@ fn published(count: u64) -> Published {
     }
 }
 
-/// One queue, one producer, these sequences.
+/// Returns the findings for one queue and one producer, after these sequence numbers were consumed.
 fn findings_of(sequences: impl IntoIterator<Item = u64>, published: Published) -> Findings {
     let ledgers = Ledgers::new(&[vec![whole(0)]]);
     let sightings: Vec<Sighting> = sequences

@@ -1,4 +1,4 @@
-//! Flags as users write them, and what is refused.
+//! Tests of parsing and validating the workload flags.
 
 use clap::Parser;
 
