@@ -1,8 +1,11 @@
-//! What operators see of a running node and do to it: listings of queues, connections, channels and
-//! consumers, and actions such as a purge, a backup or a change of members.
+//! The operator's interface to a running node: listings of queues, connections, channels and
+//! consumers, and actions such as a purge, a backup or a membership change.
 //!
-//! Figures are counted by their owners; a look takes one short lock at a time and copies what it
-//! needs. Must not know HTTP or JSON. The crate also exports this module as `observe`.
+//! Most of it consists of methods on [`Broker`](crate::Broker), and this module exports the types
+//! that they return. Each component keeps its own statistics. A query takes one short lock at a
+//! time and copies what it needs. HTTP and JSON belong to the `management` crate.
+//!
+//! The crate also exports this module as `observe`.
 
 pub(crate) mod backup;
 mod client;

@@ -1,5 +1,12 @@
-//! The life of a data directory: recovery, preloading, the journal flush, and the offline tools that
-//! check, repair and restore it.
+//! Manages the data directory from one run of the node to the next.
+//!
+//! - At startup, `recovery` rebuilds the metadata and the queues, `preload` loads their segments in
+//!   the background, and `startup` reports what the node is waiting for.
+//! - While the node runs, `flush` supplies storage with the live messages and the checkpoints that
+//!   it needs to recycle journal files.
+//! - On a stopped node, `check` verifies a directory and salvages its messages, `restore` unpacks a
+//!   backup, and `data_loss` and `member_repair` make a directory usable after files were lost.
+//!   `stored_state` reads the directory for these tools.
 
 pub(crate) mod check;
 pub(crate) mod data_loss;

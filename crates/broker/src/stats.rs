@@ -1,4 +1,8 @@
-//! Counters, incidents and events. The modules above record them, and `admin` reads them.
+//! The node's counters, incidents and events. The modules that serve clients and run queues record
+//! them, and `admin` reads them.
+//!
+//! Counters feed listings and metrics. An *incident* is a problem in a queue that is logged,
+//! counted and kept for a while. An *event* is sent to the current subscribers and not kept.
 
 pub(crate) mod channel;
 pub(crate) mod counters;

@@ -22,17 +22,17 @@ use crate::engine::backup_source::{Reply, Step};
 use crate::format::backup_archive::{self, Description};
 use crate::session::node::Node;
 
-/// How long a backup that leaves nodes out waits for the others to elect leaders.
+/// How long a backup that skips nodes waits for the remaining ones to elect leaders.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(15);
 const ELECTION_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// How often the nodes that wait for their turn are told that the backup continues.
+/// The interval of the keep-alives to the nodes whose files are still to be read.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
 
-/// Why there is no backup, or why it ends early.
+/// Why a backup could not start or did not complete.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// A node is down, and the caller wants all nodes.
+    /// A node is down, and the caller did not allow skipping it.
     #[error(
         "node {0} cannot be reached, so the backup would lack its classic queues; start it, or \
          leave it out with --skip-unreachable"
@@ -49,7 +49,7 @@ pub enum BackupError {
     Failed {
         /// The node's name.
         node: String,
-        /// What happened, and the next step.
+        /// The cause, and what to do next.
         why: String,
     },
 }
@@ -125,8 +125,9 @@ async fn await_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
     true
 }
 
-/// Whether every group has a majority and a leader among the other nodes. A majority alone is not
-/// enough: it may include a member that lost its disk and has not caught up.
+/// Returns whether every group has a majority and a leader among the nodes that are not `missing`.
+/// A majority alone is not enough: it may include a member that lost its disk and has not caught
+/// up.
 fn has_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
     let Some(replication) = &node.replication else {
         return true;
@@ -143,7 +144,7 @@ fn has_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
 }
 
 impl Backup {
-    /// The length of the whole archive.
+    /// Returns the size of the whole archive.
     pub fn total_bytes(&self) -> u64 {
         self.total_bytes
     }
@@ -151,7 +152,7 @@ impl Backup {
     /// Returns the next part of the archive, or `None` after the last one.
     ///
     /// # Errors
-    /// A node cannot read its files, or has gone.
+    /// A node cannot read its files, or has become unreachable.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
         if let Some(head) = self.head.take() {
             return Ok(Some(head));
@@ -183,7 +184,7 @@ impl Drop for Backup {
         };
         for number in self.remaining.drain(..) {
             let (node, id) = (self.node.clone(), self.id);
-            // A node that misses this gives up by itself.
+            // A node that misses the cancellation releases its files after a timeout.
             runtime.spawn(async move { run_step(&node, number, id, Step::Cancel).await.is_ok() });
         }
     }

@@ -28,108 +28,109 @@ impl ConnectionView {
         Self(session, engine.weak_engine.clone())
     }
 
-    /// Its number, unique while the node runs.
+    /// Returns the connection's id, which is unique while the node runs.
     pub fn id(&self) -> ConnectionId {
         self.0.id
     }
 
-    /// `peer -> local`, as operators know it.
+    /// Returns the connection's name, `peer -> local`.
     // rabbitmq: connection names
     pub fn name(&self) -> String {
         self.0.name()
     }
 
-    /// The client's address.
+    /// Returns the client's address.
     pub fn peer(&self) -> SocketAddr {
         self.0.options.peer
     }
 
-    /// The address that it reached.
+    /// Returns the local address that the client connected to.
     pub fn local(&self) -> SocketAddr {
         self.0.options.local
     }
 
-    /// The authenticated user.
+    /// Returns the authenticated user.
     pub fn user(&self) -> &UserName {
         &self.0.options.user
     }
 
-    /// The vhost.
+    /// Returns the connection's vhost.
     pub fn vhost(&self) -> &VhostName {
         &self.0.options.vhost
     }
 
-    /// The client's own description.
+    /// Returns the properties that the client sent in `connection.start-ok`.
     pub fn client_properties(&self) -> &Table {
         &self.0.options.client_properties
     }
 
-    /// Negotiated number of channels.
+    /// Returns the negotiated maximum number of channels.
     pub fn channel_max(&self) -> u16 {
         self.0.options.channel_max
     }
 
-    /// Negotiated frame size in bytes.
+    /// Returns the negotiated maximum frame size in bytes.
     pub fn frame_max(&self) -> u32 {
         self.0.options.frame_max
     }
 
-    /// Negotiated heartbeat in seconds.
+    /// Returns the negotiated heartbeat timeout in seconds.
     pub fn heartbeat_s(&self) -> u16 {
         self.0.options.heartbeat_s
     }
 
-    /// How it is encrypted, if it is.
+    /// Returns the TLS parameters, or `None` if the connection is not encrypted.
     pub fn tls(&self) -> Option<&TlsDetails> {
         self.0.options.tls.as_ref()
     }
 
-    /// SASL mechanism.
+    /// Returns the SASL mechanism.
     pub fn mechanism(&self) -> &str {
         &self.0.options.mechanism
     }
 
-    /// When it was opened, milliseconds since the epoch.
+    /// Returns when the connection was opened, in milliseconds since the epoch.
     pub fn connected_at_ms(&self) -> u64 {
         self.0.connected_at_ms
     }
 
-    /// Whether it was told `connection.blocked`.
+    /// Returns whether a `connection.blocked` is in effect.
     pub fn is_blocked(&self) -> bool {
         self.0.flow.is_blocked()
     }
 
-    /// Whether it is not read, since its publishers wait.
+    /// Returns whether flow control has stopped reading from the socket because the connection's
+    /// publishers must wait.
     pub fn is_held(&self) -> bool {
         self.0.flow.must_not_be_read()
     }
 
-    /// The limit of a user or vhost that keeps it from being read now.
+    /// Returns the user or vhost rate limit that currently pauses reading from the socket.
     pub fn paced_by(&self) -> Option<Refusal> {
         self.0.pause().map(|(_, why)| why)
     }
 
-    /// Octets that were read from the client, and in how many reads.
+    /// Returns the number of bytes read from the client, and the number of reads.
     pub fn received(&self) -> (u64, u64) {
         self.0.received()
     }
 
-    /// What has left towards the client.
+    /// Returns the counts of what was written to the client.
     pub fn sent(&self) -> Sent {
         self.0.options.outbox.sent()
     }
 
-    /// Bytes of its bodies that were announced and are being received.
+    /// Returns the bytes of message bodies that were announced and are still being received.
     pub fn ingest_bytes(&self) -> u64 {
         self.0.memory.ingest.used()
     }
 
-    /// Bytes of its messages that wait with its channels, in memory.
+    /// Returns the bytes of the messages that the connection's channels have parked in memory.
     pub fn parked_bytes(&self) -> u64 {
         self.0.memory.parked.used()
     }
 
-    /// Whether one of its channels is held.
+    /// Returns whether flow control holds any of the connection's channels.
     pub fn has_held_channel(&self) -> bool {
         let channels = self.0.channels.lock();
         channels
@@ -137,12 +138,12 @@ impl ConnectionView {
             .any(|holder| holder.flow.lock().hold.since().is_some())
     }
 
-    /// How many channels are open.
+    /// Returns the number of open channels.
     pub fn channel_count(&self) -> usize {
         self.0.channels.lock().len()
     }
 
-    /// The open channels, in the order in which they were opened.
+    /// Returns the open channels, in the order in which they were opened.
     pub fn channels(&self) -> Vec<ChannelView> {
         self.0
             .channels
@@ -162,78 +163,80 @@ impl ChannelView {
         Self(holder, engine.weak_engine.clone())
     }
 
-    /// Number on its connection.
+    /// Returns the channel number.
     pub fn number(&self) -> u16 {
         self.0.number
     }
 
-    /// The connection's name and the number in brackets.
+    /// Returns the channel's name: the connection's name, followed by the channel number in
+    /// parentheses.
     // rabbitmq: channel names
     pub fn name(&self) -> String {
         format!("{} ({})", self.connection().name(), self.number())
     }
 
-    /// Its connection.
+    /// Returns the channel's connection.
     pub fn connection(&self) -> ConnectionView {
         ConnectionView(self.0.session.clone(), self.1.clone())
     }
 
-    /// Deliveries that wait for an ack.
+    /// Returns the number of unacknowledged deliveries.
     pub fn unacked(&self) -> u64 {
         self.0.deliveries.lock().unacked.len() as u64
     }
 
-    /// Publishes that wait for a confirm.
+    /// Returns the number of unconfirmed publishes.
     pub fn unconfirmed(&self) -> u64 {
         self.0.unconfirmed()
     }
 
-    /// Publishes that wait for a commit.
+    /// Returns the number of publishes in the open transaction.
     pub fn uncommitted(&self) -> u64 {
         self.0.facts.uncommitted.load(Ordering::Relaxed)
     }
 
-    /// Deliveries that were acknowledged or rejected in the open transaction.
+    /// Returns the number of deliveries acknowledged or rejected in the open transaction.
     pub fn uncommitted_acks(&self) -> u64 {
         self.0.facts.uncommitted_acks.load(Ordering::Relaxed)
     }
 
-    /// Whether it confirms.
+    /// Returns whether the channel is in confirm mode.
     pub fn is_confirming(&self) -> bool {
         self.0.facts.confirm.load(Ordering::Relaxed)
     }
 
-    /// Whether it is transactional.
+    /// Returns whether the channel is transactional.
     pub fn is_transactional(&self) -> bool {
         self.0.facts.transactional.load(Ordering::Relaxed)
     }
 
-    /// Prefetch of consumers to come; 0 is no limit.
+    /// Returns the prefetch count for new consumers, or 0 for no limit.
     pub fn prefetch(&self) -> u16 {
         self.0.facts.prefetch.load(Ordering::Relaxed)
     }
 
-    /// What passed through it since it was opened.
+    /// Returns the message counts since the channel was opened.
     pub fn traffic(&self) -> TrafficCounts {
         self.0.traffic_counts()
     }
 
-    /// Its number, unique while the node runs.
+    /// Returns the channel's id, which is unique while the node runs.
     pub fn id(&self) -> u64 {
         self.0.id.0
     }
 
-    /// What it took from queues, some of which may be gone.
+    /// Returns the channel's delivery and ack counts by queue. Some of the queues may have been
+    /// deleted.
     pub fn taken(&self) -> Vec<(QueueId, TrafficCounts)> {
         self.0.deliveries.lock().taken.by_queue()
     }
 
-    /// What it sent, by exchange.
+    /// Returns the channel's publish counts by exchange.
     pub fn sent(&self) -> Vec<SentView> {
         self.0.sent()
     }
 
-    /// What makes its publisher wait; `None` when nothing does.
+    /// Returns why flow control holds the channel's publisher, or `None` if it does not.
     pub fn hold(&self) -> Option<HoldView> {
         HoldView::of(&*self.1.upgrade()?, &self.0)
     }
@@ -243,14 +246,14 @@ impl ChannelView {
     }
 }
 
-/// Longest wait until clients whose connections are closed have been told.
+/// The longest wait for `connection.close` to be written to the clients.
 const END_TOLD_MAX: Duration = Duration::from_secs(1);
 
-/// Time between two looks whether they have.
+/// The interval at which that wait checks the connections.
 const END_LOOK: Duration = Duration::from_millis(1);
 
 impl Broker {
-    /// The open connections, oldest first.
+    /// Returns the open client connections, oldest first.
     pub fn connections(&self) -> Vec<ConnectionView> {
         let sessions = &self.node().sessions;
         let mut connections: Vec<_> = sessions
@@ -262,14 +265,15 @@ impl Broker {
         connections
     }
 
-    /// A connection, if it is open.
+    /// Returns a connection, if it is open.
     pub fn connection(&self, id: ConnectionId) -> Option<ConnectionView> {
         let session = self.node().sessions.get(&id)?.value().clone();
         Some(ConnectionView::new(self.node(), session))
     }
 
-    /// Closes connections. Done when their clients have been told, or do not read for a second.
-    // rabbitmq: who closes a connection is answered when the close is on its way.
+    /// Closes connections. Returns when the close has been written to all clients, or after a
+    /// second if a client does not read.
+    // rabbitmq: a request to close a connection is answered once the close has been sent.
     pub async fn close_connections_of(&self, ids: &[ConnectionId], refusal: &Refusal) {
         let ended: Vec<_> = ids
             .iter()
@@ -286,7 +290,8 @@ impl Broker {
     }
 
     fn end_connection(&self, id: ConnectionId, refusal: &Refusal) -> Option<Arc<SessionShared>> {
-        // Gone from the listings at once: tools close connections and then wait for new ones.
+        // Remove the connection from listings at once: tools close connections and then wait for
+        // new ones to appear.
         let (_, session) = self.node().sessions.remove(&id)?;
         session.record_close(&self.node().stats);
         let refusal = refusal.clone();
@@ -294,7 +299,7 @@ impl Broker {
         Some(session)
     }
 
-    /// How many consumers a channel has.
+    /// Returns the number of consumers on a channel.
     pub fn consumer_count(&self, channel: &ChannelView) -> usize {
         self.node().consumers_of(channel.holder())
     }

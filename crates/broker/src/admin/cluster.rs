@@ -1,4 +1,5 @@
-//! The cluster as operators look at it: which nodes there are, and where replica groups stand.
+//! Reports the cluster's nodes and the state of its replica groups, and runs operator actions that
+//! may involve other nodes: purge, queue deletion and rebalancing.
 
 use broker_core::metadata::{QueueDeletion, QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
@@ -10,40 +11,41 @@ use crate::replication::rpc::Place;
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNodeView {
-    /// Its number.
+    /// The node's number.
     pub node: u64,
-    /// What operators call it.
+    /// The node's name, as shown to operators.
     pub name: String,
-    /// Where it listens for the others.
+    /// The address on which the node listens for its peers.
     pub address: String,
-    /// Whether it is this node, or one that can be reached from here.
+    /// Whether the node is this one or is reachable from it.
     pub is_up: bool,
 }
 
 /// A replica group, as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupView {
-    /// Its number; 0 is the group of the metadata.
+    /// The group's number. Group 0 holds the metadata.
     pub group: u32,
-    /// The nodes that have a copy.
+    /// The nodes that have a replica.
     pub members: Vec<u64>,
-    /// Those of them that can be reached from here.
+    /// The members that are reachable from this node.
     pub online: Vec<u64>,
-    /// Who leads; nobody while a majority is missing or an election is under way.
+    /// The leader, or `None` while there is no majority or an election is in progress.
     pub leader: Option<u64>,
-    /// Entries in this node's log; 0 on a node without a copy.
+    /// The last index of this node's log, or 0 if it has no replica.
     pub last_index: u64,
-    /// The last of them that is applied here.
+    /// The last index applied on this node.
     pub applied_index: u64,
 }
 
 impl GroupView {
-    /// Whether a majority of the members can be reached from here.
+    /// Returns whether a majority of the members is reachable from this node.
     pub fn has_majority(&self) -> bool {
         self.online.len() * 2 > self.members.len()
     }
 
-    /// Why nothing is confirmed at the moment; `None` while somebody leads.
+    /// Explains why the group cannot confirm publishes now. Returns `None` if it has a leader and a
+    /// majority.
     pub fn why(&self) -> Option<String> {
         if self.leader.is_some() && self.has_majority() {
             return None;
@@ -67,23 +69,24 @@ impl GroupView {
 }
 
 impl Broker {
-    /// This node's number in its cluster; `None` when it stands alone.
+    /// Returns this node's number in its cluster, or `None` for a standalone node.
     pub fn cluster_node(&self) -> Option<u64> {
         Some(self.node().replication.as_ref()?.me().0)
     }
 
-    /// Returns when the node knows every change that was answered anywhere by now, or is cut off: at once as a rule,
-    /// else within seconds. For edges, before they judge a login.
+    /// Waits until this node has applied every metadata change that any node has acknowledged so
+    /// far, or is cut off. This usually returns at once, and otherwise within seconds. The protocol
+    /// servers call it before they check a login.
     pub async fn caught_up(&self) {
         self.node().caught_up().await;
     }
 
-    /// Whether the node may have missed changes of its cluster, and has given up waiting for them.
+    /// Returns whether this node may have missed metadata changes and has stopped waiting for them.
     pub fn is_cut_off(&self) -> bool {
         self.node().is_cut_off()
     }
 
-    /// The nodes of the cluster in the order of their numbers; none when the node stands alone.
+    /// Returns the cluster's nodes, ordered by number. Empty for a standalone node.
     pub fn cluster_nodes(&self) -> Vec<ClusterNodeView> {
         let Some(replication) = &self.node().replication else {
             return Vec::new();
@@ -99,13 +102,13 @@ impl Broker {
             .collect()
     }
 
-    /// The group that keeps users, policies and topology.
+    /// Returns the replica group that holds users, policies and topology.
     pub fn metadata_group(&self) -> Option<GroupView> {
         let group = self.node().replication.as_ref()?.metadata()?;
         Some(self.group_view(0, cluster::ReplicaGroup::status(&**group)))
     }
 
-    /// The replica groups of quorum queues.
+    /// Returns the replica groups of the quorum queues.
     pub fn queue_groups(&self) -> Vec<GroupView> {
         let groups = self.node().replication.iter().flat_map(|own| own.groups());
         (1..)
@@ -114,23 +117,25 @@ impl Broker {
             .collect()
     }
 
-    /// The replica group of a queue; `None` for one that is not replicated.
+    /// Returns a queue's replica group, or `None` if the queue is not replicated.
     pub fn group_of(&self, queue: QueueId) -> Option<GroupView> {
         let number = self.node().queue(queue)?.lane.group()?;
         let group = self.node().replication.as_ref()?.group(number)?;
         Some(self.group_view(number, cluster::ReplicaGroup::status(&**group)))
     }
 
-    /// Removes the ready messages of a queue, wherever it is led; `None` when it is gone.
+    /// Removes a queue's ready messages, whichever node leads it. Returns `None` if the queue no
+    /// longer exists.
     pub async fn purge(&self, queue: QueueId) -> Option<Result<u64, broker_core::Refusal>> {
         let queue = self.node().queue(queue)?;
         Some(self.node().purge(&queue).await)
     }
 
-    /// Deletes a queue. Its counts are asked of whoever decides in it, whatever the deletion says of them.
+    /// Deletes a queue. The conditions are checked against the current counts of the queue's
+    /// leader. The counts in `deletion` are ignored.
     ///
     /// # Errors
-    /// A condition does not hold, or a majority is missing.
+    /// A condition does not hold, or there is no majority.
     pub async fn delete_queue(
         &self,
         queue: QueueId,
@@ -142,7 +147,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Asks every node to hand over what it leads too much. Returns at once.
+    /// Asks every node to transfer the leadership of the groups that it leads beyond its share.
+    /// Does not wait for the transfers.
     pub fn rebalance(&self) {
         let Some(replication) = &self.node().replication else {
             return;
@@ -153,18 +159,19 @@ impl Broker {
         replication.balance_now();
     }
 
-    /// Whether a queue lives on one other node only, which cannot be reached.
+    /// Returns whether the queue is a classic queue whose home node is unreachable.
     pub fn is_down(&self, record: &QueueRecord) -> bool {
         record.kind == QueueKind::Classic && self.node().is_gone(NodeId(record.home.0))
     }
 
-    /// Whether this node decides in the queue, so that sums over all nodes have it once.
+    /// Returns whether this node runs the queue, as opposed to forwarding to another node. Sums
+    /// over all nodes use this to count each queue once.
     pub fn decides_in(&self, queue: QueueId) -> bool {
         let queue = self.node().queue(queue);
         queue.is_some_and(|queue| !self.node().is_away(&queue))
     }
 
-    /// The other node that decides in the queue, if one does.
+    /// Returns the queue's leader if that is another node.
     pub fn decided_at(&self, queue: QueueId) -> Option<u64> {
         let queue = self.node().queue(queue)?;
         match self.node().replication.as_ref()?.place(&queue) {
@@ -217,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_group_without_a_majority_names_who_is_missing() {
-        // The leader has not noticed yet.
+        // The leader has not noticed the lost majority yet.
         let why = group(&[2], Some(2)).why().expect("nothing is confirmed");
         assert!(why.starts_with("1 of 3 members"), "{why}");
         assert!(why.contains("unreachable: node 1, node 3)"), "{why}");

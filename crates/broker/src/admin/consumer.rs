@@ -1,5 +1,8 @@
-//! Consumers at one moment. In a cluster the node of a client knows what a consumer is, and the node that
-//! decides in its queue what it does.
+//! Lists consumers.
+//!
+//! In a cluster, two nodes may each know a part of a consumer. The node that its client is
+//! connected to knows its settings ([`ConsumerInfo`]), and the queue's leader knows its current
+//! state (`ConsumerStatus`).
 
 use std::sync::Arc;
 
@@ -17,48 +20,48 @@ use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 use crate::replication::proxy::consumer::AttachedConsumer;
 
-/// A consumer whose client is connected to this node.
+/// The settings of a consumer whose client is connected to this node.
 #[derive(Clone)]
 pub struct ConsumerInfo {
-    /// Its tag.
+    /// The consumer tag.
     pub tag: ConsumerTag,
-    /// Its channel.
+    /// The consumer's channel.
     pub channel: ChannelView,
-    /// Most unsettled deliveries; 0 is no limit.
+    /// The maximum number of unacknowledged deliveries, or 0 for no limit.
     pub prefetch: u16,
-    /// Higher ones are served first.
+    /// The consumer priority. Consumers with a higher one are served first.
     pub priority: i64,
-    /// Whether it wanted to be alone.
+    /// Whether the consumer is exclusive.
     pub exclusive: bool,
     /// Deliveries count as acknowledged when they are sent.
     pub no_ack: bool,
-    /// Its own longest time for an ack.
+    /// The consumer's own acknowledgement timeout.
     pub timeout_ms: Option<u64>,
-    /// As it was started.
+    /// The arguments of `basic.consume`.
     pub arguments: Table,
 }
 
-/// What a consumer does, as its queue sees it.
+/// The current state of a consumer in its queue.
 #[derive(Clone, Debug)]
 pub struct ConsumerStanding {
-    /// What it is to its queue.
+    /// The state that the queue has assigned to the consumer.
     pub state: ConsumerState,
-    /// Unsettled deliveries.
+    /// The number of unacknowledged deliveries.
     pub unacked: u32,
-    /// The limit of its user or vhost that keeps it from being given more.
+    /// The user or vhost limit that currently prevents further deliveries.
     pub held_by: Option<Refusal>,
 }
 
-/// A consumer as far as this node knows it.
+/// What this node knows about a consumer.
 #[derive(Clone)]
 pub struct ConsumerSight {
-    /// Its number, unique in the cluster.
+    /// The consumer's id, unique in the cluster.
     pub id: u64,
-    /// Its queue.
+    /// The consumer's queue.
     pub queue: Arc<QueueRecord>,
-    /// `None` when its client is connected to another node.
+    /// The consumer's settings, or `None` if its client is connected to another node.
     pub info: Option<ConsumerInfo>,
-    /// `None` when another node decides in its queue.
+    /// The consumer's state, or `None` if another node leads its queue.
     pub standing: Option<ConsumerStanding>,
 }
 
@@ -103,7 +106,8 @@ impl ConsumerStanding {
 }
 
 impl Broker {
-    /// What this node knows of the consumers of these queues, in the order in which they came.
+    /// Returns what this node knows about the consumers of these queues. Those of a queue that this
+    /// node leads are in the order in which they subscribed.
     pub fn consumers_of(&self, records: &[Arc<QueueRecord>]) -> Vec<ConsumerSight> {
         let mut seen = Vec::new();
         for record in records {
@@ -111,7 +115,8 @@ impl Broker {
                 seen.extend(decided_here(self.node(), &queue, record));
             }
         }
-        // In a cluster a queue does not keep the consumers' arguments when its leader changes.
+        // In a cluster, a queue loses its consumers' arguments when its leader changes, so take
+        // them from the client's side.
         let replication = self.node().replication.as_deref();
         let mut attached = replication.map(Replication::attached).unwrap_or_default();
         for sight in &mut seen {

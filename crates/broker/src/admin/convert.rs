@@ -3,13 +3,14 @@
 //! A standalone node writes the same batches as a replica group, but without terms, so they cannot
 //! serve as a Raft log. The conversion therefore makes the log unnecessary:
 //!
-//! 1. The node is opened standalone, without clients or timers, and becomes the home of its
-//!    classic queues.
+//! 1. The node is opened standalone, without clients or timers, and becomes the home of its classic
+//!    queues.
 //! 2. It is reopened until the whole journal has been flushed to segments and checkpoints.
 //! 3. Each group gets a saved state that says "one member, log purged up to here".
 //!
-//! The states of step 3 are written as one atomic set. Before it the directory is a valid standalone
-//! one and afterwards a valid cluster one, so an interrupted conversion can be run again.
+//! The states of step 3 are written as one atomic set. Before that write the directory is a valid
+//! standalone one and afterwards a valid cluster one, so an interrupted conversion can be run
+//! again.
 
 use std::io;
 use std::path::Path;
@@ -26,7 +27,8 @@ use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
 use crate::session::node::Node;
 
-/// Opening and closing can write records, such as delivery watermarks, which take another pass.
+/// The maximum number of attempts to empty the journal. Opening and closing the node can write
+/// records, such as delivery watermarks, which need another pass.
 const FLUSH_PASSES_MAX: usize = 5;
 const FLUSH_POLL: Duration = Duration::from_millis(20);
 
@@ -94,7 +96,7 @@ fn has_entries(dir: &Path) -> bool {
     std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
 }
 
-/// Moves everything out of the journal. Returns the last index of each stream to be replicated.
+/// Flushes the whole journal. Returns the last index of each stream that will be replicated.
 async fn flush_journal(options: &BrokerOptions) -> Result<Vec<(StreamId, u64)>, ConvertError> {
     for _ in 0..FLUSH_PASSES_MAX {
         let broker = Broker::open_without_timers(options.clone()).await?;

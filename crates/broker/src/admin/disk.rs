@@ -1,7 +1,8 @@
-//! What takes room on the disk, and which message of which consumer keeps it there.
+//! Reports disk usage, and which messages and consumers prevent space from being freed.
 //!
-//! A segment goes when nothing in it lives, and is copied when little does; what is reported here is
-//! what stands in between. One walk over a queue's live messages, in slices.
+//! A segment is deleted when it has no live messages, and compacted when it has few. Until then it
+//! is *pinned*, and the report names its oldest live message. The report scans each queue's live
+//! messages once, in slices.
 
 use std::collections::BTreeMap;
 
@@ -18,72 +19,73 @@ use crate::queue::{Queue, QueueState};
 use crate::resources::disk_space::Forecast;
 use crate::session::node::Node;
 
-/// Messages looked at under one lock of their queue.
+/// The number of messages scanned each time the queue is locked.
 const SLICE: usize = 4_096;
-/// Segments of one queue that are told of one by one, those with the most dead bytes first.
+/// The maximum number of segments listed for one queue. Those with the most dead bytes come first.
 const PINS_MAX: usize = 64;
 
-/// The disk of the data directory.
+/// The disk usage of the data directory.
 #[derive(Clone, Debug)]
 pub struct DiskReport {
-    /// Bytes of the journal's files, those kept for recycling too.
+    /// Bytes of journal files, including those kept for recycling.
     pub journal_bytes: u64,
     /// Bytes of segments that survive a restart.
     pub segment_bytes: u64,
-    /// Bytes of messages that were paged out and do not survive.
+    /// Bytes of paged-out messages that do not survive a restart.
     pub paged_bytes: u64,
-    /// Bytes of saved states.
+    /// Bytes of checkpoints.
     pub checkpoint_bytes: u64,
     /// Bytes free on the file system.
     pub free_bytes: u64,
-    /// Below this, and its reserve, publishers are held.
+    /// Publishers are blocked when the free space falls below this limit plus the reserve for acks.
     pub free_limit_bytes: u64,
-    /// Whether they are held.
+    /// Whether publishers are blocked for lack of disk space.
     pub is_low: bool,
-    /// How it goes on; `None` in the first seconds.
+    /// The projected growth, or `None` in the first seconds after startup.
     pub forecast: Option<Forecast>,
-    /// Each queue that has anything on the disk.
+    /// The queues that have data on disk.
     pub queues: Vec<QueueDisk>,
 }
 
-/// A queue's part of the disk.
+/// The disk usage of one queue.
 #[derive(Clone, Debug)]
 pub struct QueueDisk {
-    /// Its number.
+    /// The queue's id.
     pub queue: QueueId,
-    /// Its vhost.
+    /// The queue's vhost.
     pub vhost: VhostName,
-    /// Its name.
+    /// The queue's name.
     pub name: QueueName,
-    /// Whether its segments were looked into since the start; if not, only the journal counts.
+    /// Whether the queue's segments have been loaded since startup. If not, its messages are not
+    /// scanned, so `journal_bytes` is 0 and `pins` is empty.
     pub recovered: bool,
-    /// Segment files.
+    /// The number of segment files.
     pub segments: u64,
     /// Bytes of live messages in segments.
     pub live_bytes: u64,
-    /// Bytes of messages that are gone and whose segments are still there.
+    /// Bytes of removed messages whose segments still exist.
     pub dead_bytes: u64,
-    /// Bytes of live messages whose only place on disk is the journal.
+    /// Bytes of live messages that are on disk only in the journal.
     pub journal_bytes: u64,
-    /// Bytes of files of messages that were paged out and do not survive.
+    /// Bytes of the files with paged-out messages that do not survive a restart.
     pub paged_bytes: u64,
-    /// The segments and what keeps them, those with the most dead bytes first.
+    /// The segments and the messages that pin them, those with the most dead bytes first.
     pub pins: Vec<Pin>,
 }
 
-/// A segment, and the oldest message that lives in it.
+/// A segment and its oldest live message, which prevents it from being deleted.
 #[derive(Clone)]
 pub struct Pin {
-    /// Whether it survives a restart.
+    /// Whether the segment survives a restart.
     pub tier: Tier,
-    /// The segment and what is in it.
+    /// The segment and its usage.
     pub usage: SegmentUsage,
-    /// Number of the message in its queue.
+    /// The message's entry id in its queue.
     pub entry: u64,
-    /// About when it was published, in milliseconds since the epoch; `None` when that was before
-    /// anything that the node remembers.
+    /// The approximate publish time, in milliseconds since the epoch. `None` if the message is
+    /// older than the node's record of publish times.
     pub published_ms: Option<u64>,
-    /// Where in the queue it is: the consumer that holds it, and since when.
+    /// The message's state, including the consumer that holds it and since when.
     pub state: MessageState,
 }
 
@@ -99,7 +101,7 @@ impl std::fmt::Debug for Pin {
 }
 
 impl Broker {
-    /// What takes room on the disk. Walks over all live messages of all queues, in slices.
+    /// Returns the node's disk usage. Scans the live messages of all queues, in slices.
     pub fn disk_report(&self) -> DiskReport {
         let node = self.node();
         let usage = node.storage.disk_usage();
@@ -118,23 +120,23 @@ impl Broker {
         }
     }
 
-    /// One queue's part of the disk; `None` when the queue is gone.
+    /// Returns one queue's disk usage, or `None` if the queue no longer exists.
     pub fn disk_report_of(&self, queue: QueueId) -> Option<QueueDisk> {
         let node = self.node();
         Some(QueueDisk::of(node, &*node.queue(queue)?))
     }
 
-    /// Whether publishers are held because the disk is almost full.
+    /// Returns whether publishers are blocked because the disk is almost full.
     pub fn is_disk_low(&self) -> bool {
         self.node().flow.alarms.is_low_on_disk()
     }
 }
 
-/// What a walk over live messages gathers.
+/// The results of a scan over a queue's live messages.
 #[derive(Default)]
 struct Walk {
     journal_bytes: u64,
-    /// Oldest message of each segment.
+    /// The oldest live message of each segment.
     oldest: BTreeMap<(Tier, u32), (u64, MessageState)>,
 }
 
@@ -189,7 +191,7 @@ fn published_ms(node: &Node, queue: &Queue, entry: u64) -> Option<u64> {
 }
 
 impl Walk {
-    /// Looks at a slice; answers where the next one begins.
+    /// Scans one slice. Returns the start of the next one, or `None` at the end of the queue.
     fn slice(&mut self, node: &Node, state: &QueueState, from: EntryId) -> Option<EntryId> {
         let mut seen = 0;
         let mut last = None;

@@ -1,28 +1,28 @@
-//! Subscriptions to the events of the node, and its recent incidents.
+//! Subscribes to the node's events, and lists its recent incidents.
 
 use crate::broker::Broker;
 use crate::stats::events::{EventListener, FilesEvent};
 use crate::stats::incidents::Incident;
 
 impl Broker {
-    /// Tells listeners what became of the operator's files.
+    /// Emits an event with the result of reloading the configuration, policy or certificate files.
     pub fn tell_files(&self, what: FilesEvent, about: &str) {
         let events = &self.node().stats.events;
         events.tell(what.name(), None, || about.to_owned());
     }
 
-    /// Listens to what happens from here on.
+    /// Subscribes to the events that occur from now on.
     pub fn listen(&self) -> EventListener {
         self.node().stats.events.listen()
     }
 
-    /// The last incidents in all queues, oldest first; at most
-    /// [`INCIDENTS_KEPT_MAX`](super::INCIDENTS_KEPT_MAX).
+    /// Returns the most recent incidents of all queues, oldest first. At most
+    /// [`INCIDENTS_KEPT_MAX`](super::INCIDENTS_KEPT_MAX) are kept.
     pub fn recent_incidents(&self) -> Vec<Incident> {
         self.node().stats.incidents.recent()
     }
 
-    /// How often each kind of incident happened since the node started, by
+    /// Returns how often each kind of incident has occurred since the node started, by
     /// [`IncidentKind::name`](super::IncidentKind::name).
     pub fn incident_counts(&self) -> Vec<(&'static str, u64)> {
         self.node().stats.incidents.counts()

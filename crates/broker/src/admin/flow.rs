@@ -1,4 +1,9 @@
-//! Who is held, by what and why; for listings and for "why am I blocked".
+//! Reports the state of flow control, for listings and for diagnosing a blocked publisher, and
+//! changes its limits at run time.
+//!
+//! A channel is *held* while a queue that it publishes to cannot accept more, because of the
+//! queue's capacity, a memory limit or an alarm. Its messages are then *parked*: they wait outside
+//! the queue, in memory or spilled to disk.
 
 use broker_core::flow::{CapacityLimits, Levers, Meter, Stage};
 use broker_core::metadata::QueueId;
@@ -11,41 +16,41 @@ use crate::client::channel_state::Holder;
 use crate::engine::Engine;
 use crate::stats::flow::FlowCounts;
 
-/// One thing that holds a channel.
+/// A queue that holds a channel, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldBy {
-    /// The queue.
+    /// The queue's name.
     pub queue: QueueName,
-    /// Its vhost.
+    /// The queue's vhost.
     pub vhost: VhostName,
-    /// Why, as the log says it: `Queue orders`.
+    /// The cause as it appears in the log, for example `Queue orders`.
     pub cause: String,
-    /// Since when, in milliseconds since the epoch.
+    /// When this queue began to hold the channel, in milliseconds since the epoch.
     pub since_ms: u64,
 }
 
-/// A channel that is held.
+/// The flow-control state of a held channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HoldView {
-    /// Where it stands.
+    /// How far flow control has escalated.
     pub stage: Stage,
-    /// What holds it; the first one began.
+    /// The queues that hold the channel, starting with the earliest.
     pub held_by: Vec<HeldBy>,
-    /// Since when, in milliseconds since the epoch.
+    /// When the hold began, in milliseconds since the epoch.
     pub since_ms: u64,
-    /// Messages that wait.
+    /// The number of parked messages.
     pub parked_messages: u64,
-    /// Their bytes in memory.
+    /// Bytes parked in memory.
     pub parked_bytes: u64,
-    /// Their bytes on disk.
+    /// Bytes parked on disk.
     pub spilled_bytes: u64,
-    /// `channel.flow(false)` is out.
+    /// Whether a `channel.flow(false)` is in effect.
     pub flow_sent: bool,
-    /// The connection is not read.
+    /// Whether reading from the connection has stopped.
     pub reading_stopped: bool,
-    /// `connection.blocked` is out.
+    /// Whether a `connection.blocked` is in effect.
     pub blocked_sent: bool,
-    /// Confirms are withheld.
+    /// Whether publisher confirms are withheld.
     pub confirms_withheld: bool,
 }
 
@@ -54,90 +59,93 @@ pub struct HoldView {
 pub struct HeldChannel {
     /// The channel.
     pub channel: ChannelView,
-    /// Its messages that wait for the queue.
+    /// The number of the channel's messages that are parked for the queue.
     pub parked_messages: u64,
     /// Their bytes, as the queue's limits count them.
     pub parked_bytes: u64,
 }
 
-/// A queue's standing towards its capacity.
+/// The flow-control state of a queue.
 #[derive(Clone)]
 pub struct QueueFlow {
-    /// The capacity; `None` when it holds nobody.
+    /// The queue's capacity, or `None` if it has none.
     pub limits: Option<CapacityLimits>,
-    /// Since when it is overfull, in milliseconds since the epoch.
+    /// When the queue became overfull, in milliseconds since the epoch. `None` if it is not
+    /// overfull.
     pub overfull_since_ms: Option<u64>,
-    /// How often it became overfull.
+    /// How often the queue has become overfull.
     pub overfull_total: u64,
-    /// How long it was overfull, all in all.
+    /// The total time for which the queue has been overfull.
     pub overfull_ms_total: u64,
-    /// Bytes in memory at which the queue holds its publishers; `None` is no limit of its own.
+    /// The memory use at which the queue holds its publishers, or `None` if it has no limit of its
+    /// own.
     pub memory_limit_bytes: Option<u64>,
-    /// Bytes in memory above which its messages leave for the disk.
+    /// The memory use above which the queue's messages are paged out.
     pub memory_high_water_bytes: Option<u64>,
-    /// The queue has its own limit of memory full, or memory is full and it has more than its share.
+    /// Whether the queue has reached its own memory limit, or memory is full and the queue uses
+    /// more than its share.
     pub over_memory_share: bool,
-    /// Bytes of its messages in memory, with their places in the queue.
+    /// Bytes of the messages in memory, including their index entries.
     pub resident_bytes: u64,
-    /// Messages that are on disk only.
+    /// The number of messages that are only on disk.
     pub paged_messages: u64,
-    /// Whom it holds.
+    /// The channels that the queue holds.
     pub held_channels: Vec<HeldChannel>,
-    /// Messages that wait for it.
+    /// The number of messages parked for the queue.
     pub parked_messages: u64,
-    /// Their bytes.
+    /// The bytes of those messages.
     pub parked_bytes: u64,
 }
 
-/// One meter of the memory tree. Sizes in bytes.
+/// One meter of the memory accounting tree. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MeterView {
-    /// What is used.
+    /// The memory in use.
     pub used: u64,
-    /// The limit; `None` is none.
+    /// The limit, or `None` if there is none.
     pub limit: Option<u64>,
-    /// Below it, the mark above which nothing more is kept.
+    /// A threshold below the limit, above which no more messages are kept in memory.
     pub high_water: Option<u64>,
 }
 
-/// The memory tree. Sizes in bytes.
+/// The memory accounting tree. Sizes are in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryView {
-    /// Everything below.
+    /// The root, which includes `producers` and `consumers`.
     pub main: MeterView,
-    /// Messages that wait, in queues or with their publishers, and those being received.
+    /// Messages that are waiting in queues, parked, or being received.
     pub producers: MeterView,
-    /// Messages that are handed out.
+    /// Messages that are delivered and not yet acknowledged.
     pub consumers: MeterView,
-    /// Of the producers': what waits with its publishers.
+    /// The part of `producers` that is parked.
     pub parked: u64,
-    /// Of the producers': bodies that were announced and are being received.
+    /// The part of `producers` for bodies that were announced and are still being received.
     pub ingest: u64,
-    /// Beside the tree: published and on the way to the journal.
+    /// Published messages that are waiting to be written to the journal. Not part of the tree.
     pub staged: u64,
-    /// Of the producers': what the queues of each vhost keep.
+    /// The part of `producers` that the queues of each vhost use.
     pub vhosts: Vec<(VhostName, MeterView)>,
 }
 
-/// Alarms of the node and what they go by. Sizes in bytes.
+/// The node's resource alarms and the measurements behind them. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlarmView {
-    /// More memory is used than allowed.
+    /// Whether the memory alarm is raised.
     pub memory: bool,
-    /// Less disk space is free than wanted.
+    /// Whether the disk alarm is raised.
     pub disk: bool,
-    /// Memory of the process.
+    /// The memory that the process uses.
     pub memory_used: u64,
-    /// Its limit; `None` is none.
+    /// The memory watermark, or `None` if there is none.
     pub memory_limit: Option<u64>,
-    /// Free space of the data directory's file system.
+    /// The free space on the data directory's file system.
     pub disk_free: u64,
-    /// Its limit.
+    /// The free disk space limit.
     pub disk_free_limit: u64,
 }
 
 impl AlarmView {
-    /// What the node is short of, so that all publishers wait.
+    /// Returns the names of the resources with a raised alarm. An alarm blocks all publishers.
     pub fn short_of(&self) -> impl Iterator<Item = &'static str> {
         let known = [(self.memory, "memory"), (self.disk, "disk space")];
         known
@@ -169,12 +177,12 @@ impl HoldView {
             blocked_sent: session.flow.is_blocked(),
             confirms_withheld: !holder.publishes_plainly() && flow.hold.parked_messages() > 0,
         };
-        // A gate is locked before a channel's hold.
+        // Lock order: a queue's admission control is locked before a channel's flow state.
         drop(flow);
         let held_by = causes.into_iter().filter_map(|(queue, cause, since)| {
             let queue = engine.queue(queue)?;
 
-            // It may hold for something else than at first.
+            // The cause may have changed since the hold began.
             let now = queue.gate.with_state(|state| {
                 let cause = state.cause(&queue.name);
                 cause.map(|cause| cause.to_string())
@@ -192,35 +200,36 @@ impl HoldView {
 }
 
 impl Broker {
-    /// What flow control did since the node started.
+    /// Returns the flow-control counters since the node started.
     pub fn flow_counts(&self) -> FlowCounts {
         self.node().flow.tally.counts()
     }
 
-    /// Clients that did not pause, and channels that were closed for it, by what the clients call
-    /// their library.
+    /// Returns how often clients ignored a request to pause or had a channel closed by flow
+    /// control, by the `product` in their client properties.
     pub fn flow_ignored_by_product(&self) -> Vec<(Box<str>, u64)> {
         self.node().flow.tally.ignored_by_product()
     }
 
-    /// Connections that are not read since their channels wait.
+    /// Returns the number of connections that flow control has stopped reading from.
     pub fn unread_connections(&self) -> u64 {
         let sessions = self.node().sessions.iter();
         let unread = sessions.filter(|session| session.flow.must_not_be_read());
         unread.count() as u64
     }
 
-    /// Bytes that wait with their publishers, in memory and on disk.
+    /// Returns the parked bytes in memory and on disk.
     pub fn parked_bytes(&self) -> (u64, u64) {
         self.node().flow.parked_bytes()
     }
 
-    /// Queues whose consumers get no more than their share of the consumers' part of the memory.
+    /// Returns the number of queues whose consumers are each limited to a share of the consumer
+    /// memory.
     pub fn rationed_queues(&self) -> usize {
         self.node().flow.rationed.lock().len()
     }
 
-    /// The channels that are held, in no particular order.
+    /// Returns the held channels, in no particular order.
     pub fn held_channels(&self) -> Vec<ChannelView> {
         let held = self.node().flow.held_channels();
         held.into_iter()
@@ -228,7 +237,7 @@ impl Broker {
             .collect()
     }
 
-    /// A queue's standing towards its capacity; `None` when it is gone.
+    /// Returns a queue's flow-control state, or `None` if the queue no longer exists.
     pub fn queue_flow(&self, queue: QueueId) -> Option<QueueFlow> {
         let queue = self.node().queue(queue)?;
         let now = clock::now();
@@ -261,7 +270,7 @@ impl Broker {
         }))
     }
 
-    /// The memory tree.
+    /// Returns the memory accounting tree.
     pub fn memory(&self) -> MemoryView {
         let node = self.node();
         let tree = &node.flow.memory;
@@ -284,7 +293,7 @@ impl Broker {
         }
     }
 
-    /// The node's alarms, with what was measured last.
+    /// Returns this node's alarms, with the latest measurements.
     pub fn alarms(&self) -> AlarmView {
         let alarms = &self.node().flow.alarms;
         AlarmView {
@@ -297,17 +306,18 @@ impl Broker {
         }
     }
 
-    /// Whether an alarm of any node holds publishers here.
+    /// Returns whether an alarm on any node blocks this node's publishers.
     pub fn is_alarmed(&self) -> bool {
         self.node().flow.alarms.any()
     }
 
-    /// Other nodes that hold publishers here too, with whether they are short of memory and of disk space.
+    /// Returns the other nodes whose alarms block this node's publishers, each with its memory
+    /// alarm and its disk alarm.
     pub fn alarms_elsewhere(&self) -> Vec<(u64, (bool, bool))> {
         self.node().flow.alarms.elsewhere()
     }
 
-    /// Memory of the process above which publishers wait, from here on; `None` is no limit.
+    /// Sets the memory watermark, above which publishers are blocked. `None` removes the limit.
     // rabbitmqctl: set_vm_memory_high_watermark
     pub fn set_memory_limit(&self, bytes: Option<u64>) {
         self.node().flow.alarms.set_memory_limit(bytes);
@@ -315,21 +325,22 @@ impl Broker {
         self.node().look_at_machine();
     }
 
-    /// Raises alarms of memory and disk, whatever there is, until it is said otherwise: so that operators and tests
-    /// see what clients do. `None` leaves one as it is.
+    /// Raises or clears a simulated memory or disk alarm, so that operators and tests can see how
+    /// clients react. The alarm stays raised until it is cleared here, regardless of the
+    /// measurements. `None` leaves an alarm unchanged.
     // rabbitmqctl eval rabbit_alarm:set_alarm
     pub fn drill_alarms(&self, memory: Option<bool>, disk: Option<bool>) {
         self.node().flow.alarms.drill(memory, disk);
         self.node().look_at_machine();
     }
 
-    /// Connections that come from here on are judged by these words. Open ones stay as they were
-    /// judged: a client that was asked to pause must hear when to go on.
+    /// Sets the flow policy for new connections. Open connections keep their policy, because a
+    /// client that was asked to pause must also receive the signal to resume.
     pub fn set_levers(&self, levers: Levers) {
         *self.node().flow.levers.write() = levers;
     }
 
-    /// Free disk space below which publishers wait, from here on.
+    /// Sets the free disk space below which publishers are blocked.
     // rabbitmqctl: set_disk_free_limit
     pub fn set_disk_free_limit(&self, bytes: u64) {
         self.node().flow.alarms.set_disk_free_limit(bytes);

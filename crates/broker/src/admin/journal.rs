@@ -1,4 +1,4 @@
-//! What is written: the journal, the logs of replica groups, and what lives of it.
+//! Statistics of the journal, the segments and the logs of replica groups.
 
 use broker_core::metadata::QueueId;
 
@@ -6,45 +6,46 @@ use crate::broker::Broker;
 
 pub use storage::{SYNC_CLASSES_US, SyncTimes};
 
-/// The journal.
+/// Statistics of the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalView {
-    /// Bytes of its files, those kept for recycling too.
+    /// The size of the journal files, including those kept for recycling.
     pub bytes: u64,
-    /// How long its syncs took, each with its write.
+    /// The durations of the journal's syncs, each including its write.
     pub sync_times: SyncTimes,
 }
 
-/// What outlived the journal.
+/// Statistics of the segments, which hold the messages that outlived their journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredView {
-    /// Segment files; those that were not looked into since the start count here only.
+    /// The number of segment files. Those not loaded since startup count here, but not in the byte
+    /// totals.
     pub segments: u64,
-    /// Bytes of messages that live in them.
+    /// Bytes of live messages in segments.
     pub live_bytes: u64,
-    /// Bytes of messages that are gone and still take room.
+    /// Bytes of removed messages that still take up space.
     pub dead_bytes: u64,
 }
 
 /// The log of a queue's replica group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogView {
-    /// The term of the log's leader; 0 where nobody ever has to be elected.
+    /// The term of the log's leader, or 0 for a group without elections.
     pub term: u64,
-    /// The last entry written.
+    /// The index of the last entry written.
     pub last_index: u64,
-    /// The last entry that is known here to be committed.
+    /// The index of the last entry that this node knows to be committed.
     pub commit_index: u64,
-    /// The last entry that is committed and applied here.
+    /// The index of the last entry that is committed and applied on this node.
     pub applied_index: u64,
-    /// The last entry whose effects are in the queue's saved state; 0 before there is one.
+    /// The index of the last entry covered by the queue's checkpoint, or 0 if there is none yet.
     pub saved_index: u64,
-    /// Segment files of the queue.
+    /// The number of the queue's segment files.
     pub segments: u64,
 }
 
 impl Broker {
-    /// The journal at this moment.
+    /// Returns the current statistics of the journal.
     pub fn journal(&self) -> JournalView {
         let storage = &self.node().storage;
         JournalView {
@@ -53,7 +54,7 @@ impl Broker {
         }
     }
 
-    /// All that lies in segments.
+    /// Returns the totals over all segments.
     pub fn stored(&self) -> StoredView {
         let usage = self.node().storage.segments().usage_of_all();
         StoredView {
@@ -63,8 +64,8 @@ impl Broker {
         }
     }
 
-    /// Where the log that a durable queue is written to stands; `None` for one that is in memory
-    /// only.
+    /// Returns the state of the log that a durable queue is written to, or `None` for a queue that
+    /// is only in memory.
     pub fn log_of(&self, queue: QueueId) -> Option<LogView> {
         let node = self.node();
         let queue = node.queue(queue)?;

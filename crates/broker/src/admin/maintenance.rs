@@ -1,31 +1,33 @@
-//! Takes a node out of service and puts it back.
+//! Maintenance mode: takes a node out of service and puts it back.
 
 use broker_core::Refusal;
 use tokio::sync::watch;
 
 use crate::broker::Broker;
 
-// rabbitmq: what clients of a drained node are told
+// rabbitmq: the close reason sent to the clients of a drained node
 const REASON: &str = "Node was put into maintenance mode";
 
 impl Broker {
-    /// Whether new clients are let in, now and later: whoever listens closes its sockets meanwhile.
+    /// Returns a watch of whether new clients are accepted. The listeners close their sockets while
+    /// it is false.
     pub fn admission(&self) -> watch::Receiver<bool> {
         self.node().maintenance.admission.subscribe()
     }
 
-    /// Lets new clients in, or no more of them. Those that are connected go on.
+    /// Starts or stops accepting new clients. Open connections are not affected.
     pub fn admit(&self, clients: bool) {
         self.node().maintenance.admission.send_replace(clients);
     }
 
-    /// Whether the node was taken out of service.
+    /// Returns whether the node is in maintenance mode.
     pub fn is_drained(&self) -> bool {
         self.node().maintenance.is_drained()
     }
 
-    /// Takes the node out of service: no client stays or comes in, and other members lead what it led. Done when
-    /// they do, or have not within seconds.
+    /// Puts the node into maintenance mode: closes client connections, stops accepting new ones,
+    /// and transfers the leadership of its groups to other members. Returns when the transfers are
+    /// complete, or after a few seconds.
     pub async fn drain(&self) {
         tracing::warn!(
             "entering maintenance mode: closing client connections and transferring queue \
@@ -41,7 +43,7 @@ impl Broker {
         }
     }
 
-    /// Puts the node back into service. It takes its share of the queues again by itself.
+    /// Ends maintenance mode. The node regains its share of the queue leaders automatically.
     pub fn revive(&self) {
         tracing::info!("left maintenance mode; the node is back in service");
         self.set_drained(false);

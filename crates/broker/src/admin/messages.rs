@@ -1,5 +1,5 @@
-//! Messages of a queue, looked at without touching anything: no delivery, no count, no order
-//! changes by it.
+//! Lists and reads the messages of a queue without side effects: nothing is delivered, and no count
+//! or order changes.
 
 use amqp::Properties;
 use broker_core::ConsumerTag;
@@ -14,67 +14,68 @@ use crate::format::message_ref::{Content, LoadedBlob};
 use crate::format::message_view::MessageView;
 use crate::queue::QueueState;
 
-/// Messages looked at under one lock of their queue.
+/// The number of messages scanned each time the queue is locked.
 const SLICE: usize = 4_096;
 
-/// Which messages of a queue are asked for.
+/// Selects which messages of a queue are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
-    /// All, in the order in which they were published.
+    /// All messages, in publish order.
     All,
-    /// Those that are handed out.
+    /// Messages that are delivered and not yet acknowledged.
     Unacked,
 }
 
-/// Where in its queue a message is.
+/// The state of a message in its queue.
 #[derive(Clone)]
 pub enum MessageState {
-    /// Waits for a consumer.
+    /// The message is waiting for a consumer.
     Ready,
-    /// Was returned and is held back.
+    /// The message was requeued and is waiting for a delayed retry.
     Delayed {
-        /// Until then, in milliseconds since the epoch.
+        /// When it becomes ready, in milliseconds since the epoch.
         until_ms: u64,
     },
-    /// Is on its way to the dead-letter exchange.
+    /// The message is being sent to the dead-letter exchange.
     DeadLettering {
-        /// Of what it died.
+        /// Why it is dead-lettered.
         reason: DeathReason,
     },
-    /// Is handed out.
+    /// The message is delivered and not yet acknowledged.
     Unacked {
-        /// To whom; `None` when the channel has just gone.
+        /// The channel that holds it, or `None` if that channel has just closed.
         channel: Option<ChannelView>,
-        /// To which consumer; `None` when it was got.
+        /// The consumer that holds it, or `None` if it was fetched with `basic.get`.
         consumer: Option<ConsumerTag>,
-        /// Since when, in milliseconds since the epoch.
+        /// When it was delivered, in milliseconds since the epoch.
         since_ms: u64,
     },
 }
 
-/// A message of a queue.
+/// A message in a queue.
 pub struct QueuedMessage {
-    /// Its number in the queue, growing in the order of publishing.
+    /// The message's entry id. Ids increase in publish order.
     pub entry: u64,
-    /// Where it is.
+    /// The message's state.
     pub state: MessageState,
-    /// Bytes as the length limits count them.
+    /// The message's size, as the length limits count it.
     pub bytes: u32,
-    /// The level it is delivered at.
+    /// The priority level at which the message is delivered.
     pub priority: u8,
-    /// Whether the publisher wants it kept.
+    /// Whether the message was published as persistent.
     pub persistent: bool,
-    /// When it expires, in milliseconds since the epoch.
+    /// When the message expires, in milliseconds since the epoch.
     pub expires_at_ms: Option<u64>,
-    /// Returns that count towards the delivery limit.
+    /// The number of requeues that count towards the delivery limit.
     pub delivery_count: u32,
-    /// All returns.
+    /// The total number of requeues.
     pub acquired_count: u32,
     loaded: Option<LoadedBlob>,
 }
 
 impl QueuedMessage {
-    /// The message itself; `None` when it has left the queue meanwhile.
+    /// Calls `f` with the message's content. Returns `None` if the content was not loaded, for
+    /// example because the message has left the queue since it was listed.
     pub fn with_view<R>(&self, f: impl FnOnce(MessageView<'_>) -> R) -> Option<R> {
         let loaded = self.loaded.as_ref()?;
         Some(f(loaded.blob()?.view(loaded.owner())))
@@ -82,7 +83,8 @@ impl QueuedMessage {
 }
 
 impl Broker {
-    /// The publisher's time of the first message of a queue, if it has one and is in memory.
+    /// Returns the `timestamp` property of the queue's first message, if that message has one and
+    /// is in memory.
     // rabbitmq: head_message_timestamp
     pub fn head_timestamp(&self, queue: QueueId) -> Option<u64> {
         let queue = self.node().queue(queue)?;
@@ -96,8 +98,8 @@ impl Broker {
         Properties::trusted(blob.view(loaded.owner()).properties).timestamp()
     }
 
-    /// Messages of a queue from the `offset`-th of those asked for, at most `count`. Costs a pass
-    /// over the messages before, in slices.
+    /// Returns at most `count` of the selected messages, after skipping `offset` of them. The
+    /// skipped messages are scanned too, in slices.
     pub fn messages(
         &self,
         queue: QueueId,
@@ -108,8 +110,8 @@ impl Broker {
         self.messages_from(queue, which, 0, offset, count)
     }
 
-    /// As [`Broker::messages`], beginning with this entry or the next one that is there: a walk
-    /// in parts passes over nothing twice.
+    /// Like [`Broker::messages`], but starts at entry id `first` or the next one that exists. This
+    /// lets a caller page through a queue without scanning any message twice.
     pub fn messages_from(
         &self,
         queue: QueueId,
@@ -140,7 +142,7 @@ impl Broker {
         QueuedMessage { loaded, ..message }
     }
 
-    /// As [`Broker::messages_from`], but without reading any content.
+    /// Like [`Broker::messages_from`], but does not read any content.
     pub fn list_messages(
         &self,
         queue: QueueId,
@@ -192,7 +194,7 @@ fn is_wanted(entry: &EntryView<'_, Content>, which: Which) -> bool {
     }
 }
 
-/// Where in its queue a message is.
+/// Returns the state of an entry, with the channel and consumer that hold it.
 pub(super) fn state_of(
     engine: &Engine,
     state: &QueueState,

@@ -7,10 +7,10 @@ use cluster::NodeId;
 use crate::broker::Broker;
 use crate::replication::NODES_MAX;
 
-/// Why the nodes of the cluster stay as they are.
+/// Why a node was not added to the cluster or removed from it.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum RosterFault {
-    /// The node stands alone.
+    /// This is a standalone node.
     #[error(
         "this is a standalone node: to form a cluster, set cluster.nodes, cluster.node and cluster.secret first"
     )]
@@ -18,25 +18,27 @@ pub enum RosterFault {
     /// The cluster has no such node.
     #[error("the cluster has no node {0}")]
     Unknown(u64),
-    /// It must be stopped before it is forgotten.
+    /// The node is running. It must be stopped before it is removed.
     #[error("node {0} is running: stop it before removing it from the cluster")]
     Running(u64),
-    /// A number or an address that no node can have.
+    /// The node number or the address is invalid.
     #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = NODES_MAX)]
     Malformed,
-    /// Some node runs a program of before.
+    /// Some node runs an older release or has not been reached yet.
     #[error("a node has not been reached yet or runs an older version: start or upgrade it first")]
     OlderProgram,
-    /// The metadata refuse, or cannot be changed.
+    /// The metadata change was refused or could not be committed.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
 
 impl Broker {
-    /// Lets a node into the cluster; it may be started afterwards. Brings back one that was forgotten.
+    /// Adds a node to the cluster, or readmits one that was forgotten. The node may be started
+    /// afterwards.
     ///
     /// # Errors
-    /// No cluster, a number or an address that cannot be, or no majority.
+    /// This node is standalone, the number or address is invalid, another node may run an older
+    /// release, or there is no majority.
     pub async fn join_node(&self, node: u64, address: &str) -> Result<(), RosterFault> {
         let Some(replication) = &self.node().replication else {
             return Err(RosterFault::NoCluster);
@@ -59,11 +61,12 @@ impl Broker {
         Ok(())
     }
 
-    /// Forgets a node that is gone for good: it is a member of nothing any more, and classic queues that
-    /// lived on it are deleted.
+    /// Removes a node that is permanently gone. It leaves all replica groups, and the classic
+    /// queues that it hosted are deleted.
     ///
     /// # Errors
-    /// No cluster, no such node, a node that runs, or no majority.
+    /// This node is standalone, the node is unknown or running, another node may run an older
+    /// release, or there is no majority.
     // rabbitmq: forget_cluster_node
     pub async fn forget_node(&self, node: u64) -> Result<(), RosterFault> {
         let Some(replication) = &self.node().replication else {

@@ -12,27 +12,28 @@ use crate::broker::Broker;
 use crate::replication::peer_query::Informant;
 
 impl Broker {
-    /// Says who answers other nodes; the first one stays.
+    /// Installs the handler for queries from other nodes. Only the first call has an effect.
     pub fn inform_through(&self, informant: Arc<dyn Informant>) {
         if let Some(replication) = &self.node().replication {
             replication.set_informant(informant);
         }
     }
 
-    /// Asks all other nodes that can be reached. Those that take too long are missing in the answer.
+    /// Sends a query to all other reachable nodes and returns their responses. Nodes that do not
+    /// respond in time are left out.
     pub async fn ask_others(&self, question: Bytes) -> Vec<Bytes> {
         let others = self.node().other_nodes().into_iter();
         let asking = others.map(|node| self.ask_node(node.0, question.clone()));
         join_all(asking).await.into_iter().flatten().collect()
     }
 
-    /// Asks one other node; `None` when it does not answer in time.
+    /// Sends a query to one other node. Returns `None` if it does not respond in time.
     pub async fn ask_node(&self, node: u64, question: Bytes) -> Option<Bytes> {
         self.ask_node_within(node, question, Duration::from_millis(ENQUIRY_MS_MAX))
             .await
     }
 
-    /// The same for what takes its time.
+    /// Like `query_peer`, with a timeout chosen by the caller, for queries that take long.
     pub async fn ask_node_within(
         &self,
         node: u64,

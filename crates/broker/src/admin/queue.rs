@@ -1,4 +1,4 @@
-//! A queue, for listings.
+//! The state and statistics of queues, for listings and metrics.
 
 use std::sync::Arc;
 
@@ -17,35 +17,38 @@ use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::HeldBecause;
 use crate::stats::traffic::QueueTraffic;
 
-/// A queue at one moment.
+/// A snapshot of a queue's state.
 #[derive(Clone, Debug)]
 pub struct QueueView {
-    /// What is known of it.
+    /// The queue's metadata record.
     pub record: Arc<QueueRecord>,
-    /// What it holds.
+    /// The queue's message and consumer counts.
     pub counts: QueueCounts,
-    /// Its messages that are in memory, on the node that leads it.
+    /// The messages that are in memory on the queue's leader.
     pub resident: ResidentCounts,
-    /// Bytes of memory that it takes, message bodies not counted.
+    /// The memory that the queue uses, without message bodies.
     pub memory_bytes: usize,
-    /// Ready messages of each priority that has any, from the highest.
+    /// The number of ready messages for each priority that has any, highest first. Empty for a
+    /// classic queue.
     pub ready_by_priority: Vec<(u8, u64)>,
     /// The single active consumer.
     pub active_consumer: Option<ConsumerTag>,
-    /// The consumer that wanted to be alone.
+    /// The exclusive consumer.
     pub exclusive_consumer: Option<ConsumerTag>,
-    /// What passed through it since it was made or the node started.
+    /// The message counts since the queue was created or the node started.
     pub traffic: QueueTraffic,
-    /// Messages that died in it since it was made or the node started.
+    /// The messages dead-lettered or dropped since the queue was created or the node started.
     pub deaths: QueueDeaths,
-    /// Why its dead letters are held, and since when (milliseconds since the epoch).
+    /// Why the queue cannot deliver its dead letters, and since when (milliseconds since the
+    /// epoch).
     pub dead_letters_held: Option<(HeldBecause, u64)>,
-    /// When the first and the last of the messages that are held back are ready again
-    /// (milliseconds since the epoch).
+    /// When the first and the last of the delayed messages become ready (milliseconds since the
+    /// epoch).
     pub delayed_until_ms: Option<(u64, u64)>,
 }
 
-/// Messages that outlive a restart, and their bytes: in a quorum queue all, in a transient one none.
+/// Returns the number and bytes of the messages that survive a restart: all in a quorum queue, the
+/// persistent ones in a durable classic queue, and none in a transient queue.
 pub fn persistent(record: &QueueRecord, counts: &QueueCounts) -> (u64, u64) {
     match record.kind {
         QueueKind::Quorum => (counts.messages(), counts.bytes()),
@@ -55,7 +58,7 @@ pub fn persistent(record: &QueueRecord, counts: &QueueCounts) -> (u64, u64) {
 }
 
 impl QueueView {
-    /// Messages that outlive a restart, and their bytes.
+    /// Returns the number and bytes of the messages that survive a restart.
     pub fn persistent(&self) -> (u64, u64) {
         persistent(&self.record, &self.counts)
     }
@@ -89,29 +92,30 @@ impl QueueView {
     }
 }
 
-/// The oldest and the newest message of a queue by their numbers.
+/// The entry ids of a queue's oldest and newest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueEnds {
-    /// The oldest that is there.
+    /// The id of the oldest message that is still in the queue.
     pub oldest: u64,
-    /// The newest that was ever there.
+    /// The id of the newest message ever enqueued, which may have left the queue.
     pub newest: u64,
 }
 
-/// How long a consumer has held its oldest delivery.
+/// How long a consumer has held its oldest unacknowledged delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnackedAge {
-    /// Its number; `None` when the message was got.
+    /// The consumer's id, or `None` if the message was fetched with `basic.get`.
     pub consumer: Option<u64>,
-    /// Since when, in milliseconds since the epoch.
+    /// When the message was delivered, in milliseconds since the epoch.
     pub since_ms: u64,
 }
 
-/// Messages looked at for one answer about who holds what.
+/// The maximum number of messages that [`Broker::unacked_ages`] scans.
 const AGES_SEEN_MAX: usize = 100_000;
 
 impl Broker {
-    /// The ends of a queue; `None` when it is empty or gone.
+    /// Returns the ids of a queue's oldest and newest message, or `None` if the queue is empty or
+    /// no longer exists.
     pub fn queue_ends(&self, queue: QueueId) -> Option<QueueEnds> {
         self.node().queue(queue)?.with_state(|state| {
             let oldest = state.machine.live_from(EntryId(0)).next()?.id.0;
@@ -120,21 +124,23 @@ impl Broker {
         })
     }
 
-    /// Publishes that a queue refused since it was full: how many, and when the last; `None` when there
-    /// was none or the queue is gone.
+    /// Returns how many publishes a queue has rejected because it was full, and the time of the
+    /// last one. Returns `None` if there were none or the queue no longer exists.
     pub fn refused_publishes(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().queue(queue)?;
         queue.with_state(|state| state.storms.as_ref()?.refusals.so_far())
     }
 
-    /// Messages that could not be read from this node's disk when their turn came: how many times, and when last;
-    /// `None` when all could, or the queue is gone.
+    /// Returns how often a queue failed to read a message from this node's disk when it was needed,
+    /// and the time of the last failure. Returns `None` if there were none or the queue no longer
+    /// exists.
     pub fn unreadable_messages(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().queue(queue)?;
         queue.with_state(|state| state.storms.as_ref()?.unreadable.so_far())
     }
 
-    /// Unreadable messages that wait for a retry, without those that are delayed for another reason.
+    /// Returns the number of unreadable messages that are waiting for a retry. Messages delayed for
+    /// another reason are not counted.
     pub fn messages_set_aside(&self, queue: QueueId) -> u64 {
         let Some(queue) = self.node().queue(queue) else {
             return 0;
@@ -147,8 +153,8 @@ impl Broker {
         })
     }
 
-    /// Who holds deliveries of a queue, and since when the oldest of each; the longest first.
-    /// Looks at no more than the hundred thousand oldest messages.
+    /// Returns the time of the oldest unacknowledged delivery of each of a queue's consumers,
+    /// oldest first. Scans at most the 100,000 oldest messages.
     pub fn unacked_ages(&self, queue: QueueId) -> Vec<UnackedAge> {
         let Some(queue) = self.node().queue(queue) else {
             return Vec::new();
@@ -176,14 +182,14 @@ impl Broker {
         ages
     }
 
-    /// What a queue holds; nothing when it is gone.
+    /// Returns a queue's counts, or `None` if the queue no longer exists.
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().queue(queue)?;
         let elsewhere = self.figures_elsewhere(&queue);
         Some(elsewhere.map_or_else(|| queue.counts(), |(counts, ..)| counts))
     }
 
-    /// A queue at this moment; `None` when it is gone.
+    /// Returns a snapshot of a queue, or `None` if the queue no longer exists.
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
@@ -193,7 +199,8 @@ impl Broker {
         Some(view)
     }
 
-    /// Looks at every queue, one short lock each.
+    /// Calls `look` with the counts of every queue, locking each queue briefly. The stores of
+    /// delayed exchanges are skipped.
     pub fn each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
         let queues = self.node().all_queues().into_iter();
         for queue in queues.filter(|queue| queue.holds_for.is_none()) {
@@ -203,20 +210,21 @@ impl Broker {
         }
     }
 
-    /// Messages that a delayed exchange holds back; `None` for other exchanges. A transient exchange
-    /// holds messages on each node that they were published to, and this counts only this node's.
+    /// Returns the number of messages waiting in a delayed exchange, or `None` for other exchanges.
+    /// A transient exchange keeps messages on each node that they were published to, and only this
+    /// node's are counted.
     pub fn delayed_messages(&self, exchange: &ExchangeRecord) -> Option<u64> {
         Some(self.queue_counts(exchange.delay_store?)?.messages())
     }
 
-    /// Every setting of a queue with its origin (argument, policy, operator policy, default of the
-    /// vhost, default), in a fixed order; nothing when the queue is gone.
+    /// Returns every setting of a queue with its origin (argument, policy, operator policy, vhost
+    /// default or built-in default), in a fixed order. Empty if the queue no longer exists.
     pub fn explain_queue(&self, record: &QueueRecord) -> Vec<SettingSource> {
         let explained = self.metadata().explain_settings(record);
         explained.map_or_else(Vec::new, |effective| effective.every_setting())
     }
 
-    /// The statistics of a queue as its leader sent them, if that is another node.
+    /// Returns the statistics that the queue's leader sent, if the leader is another node.
     fn figures_elsewhere(
         &self,
         queue: &Queue,

@@ -56,8 +56,8 @@ impl Broker {
         let queues = replication.groups().map(|group| group.status());
         for (group, status) in (0..).zip(metadata.into_iter().chain(queues)) {
             let is_member = status.members.contains(&replication.me());
-            // Every node joins the metadata group. One with an empty log learns from the leader which
-            // other groups it is in.
+            // Every node joins the metadata group. A node with an empty log learns from the leader
+            // which other groups it is in.
             let may_be_needed = is_member || group == 0 || status.members.is_empty();
             if may_be_needed && !(is_member && status.votes) {
                 return Err(NotReady::CatchingUp { group });

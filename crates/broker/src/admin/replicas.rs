@@ -11,10 +11,11 @@ use crate::broker::Broker;
 use crate::replication::membership::replicas::CopyView;
 use crate::replication::queue_group::ReplicatedGroup;
 
-/// How long a change of members or leader may take; a new member has to catch up first.
+/// The timeout for a membership change or a leadership transfer. It allows time for a new member to
+/// catch up.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// When a leader that has not gone yet is asked again.
+/// The interval at which a leadership transfer is requested again.
 const TRANSFER_AGAIN: Duration = Duration::from_secs(2);
 
 const CHANGE_AGAIN: Duration = Duration::from_millis(400);
@@ -24,37 +25,37 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// A member of a queue's replica group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberView {
-    /// Its node.
+    /// The member's node number.
     pub node: u64,
-    /// Whether it leads.
+    /// Whether the member is the leader.
     pub leads: bool,
-    /// What it says; `None` when it does not answer.
+    /// The state that the member reports, or `None` if it does not respond.
     pub copy: Option<CopyView>,
 }
 
-/// Why members or leader stay as they are.
+/// Why a membership change or a leadership transfer failed.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum MembersFault {
-    /// The queue is gone or not replicated.
+    /// The queue no longer exists or is not replicated.
     #[error("the queue is not replicated")]
     NotReplicated,
     /// The cluster has no such node, or it cannot be reached.
     #[error("node {0} is not running")]
     NodeNotRunning(u64),
-    /// The group refuses.
+    /// The replica group refused the change.
     #[error(transparent)]
     Refused(#[from] MemberError),
-    /// It cannot be written down.
+    /// The change could not be recorded in the metadata.
     #[error(transparent)]
     Metadata(#[from] Refusal),
-    /// It may still come about.
+    /// The change did not complete in time. It may still complete later.
     #[error("the change did not complete within {} s; it continues in the background while a new member catches up", CHANGE_TIME_MAX.as_secs())]
     TimedOut,
 }
 
 impl Broker {
-    /// The members of a queue's replica group, each with what it says of itself; none for a queue
-    /// that is not replicated.
+    /// Returns the members of a queue's replica group, each with the state that it reports. Empty
+    /// if the queue is not replicated.
     pub async fn members_of(&self, queue: QueueId) -> Vec<MemberView> {
         let node = self.node();
         let (Some(replication), Some(group), Some(queue)) =
@@ -74,28 +75,29 @@ impl Broker {
         members
     }
 
-    /// Adds a node to a replica group, and waits until it counts. The queues of a group
-    /// share its members.
+    /// Adds a node to a replica group, and waits until it counts towards the majority. This affects
+    /// all queues of the group.
     ///
     /// # Errors
-    /// It cannot be done, or not in time.
+    /// The change is refused or times out.
     pub async fn add_member(&self, number: u32, node: u64) -> Result<(), MembersFault> {
         if !self.is_up(NodeId(node)) {
             return Err(MembersFault::NodeNotRunning(node));
         }
-        // rabbitmq: being in already is as good.
+        // rabbitmq: adding a node that is already a member succeeds.
         self.change_members(number, MemberChange::Add(NodeId(node)))
             .await
     }
 
-    /// Takes a node out of a replica group, dead or alive.
+    /// Removes a node from a replica group, whether or not the node is running.
     ///
     /// # Errors
-    /// It cannot be done, or not in time.
+    /// The change is refused or times out.
     pub async fn remove_member(&self, number: u32, node: u64) -> Result<(), MembersFault> {
         let group = self.replica_group(number)?;
         let status = group.status();
-        // The others would be without a leader for an election's time.
+        // Transfer the leadership first. Otherwise the remaining members would have no leader until
+        // an election completes.
         let mut others = status.members.iter().map(|member| member.0);
         let next = others.find(|other| *other != node && self.is_up(NodeId(*other)));
         if let Some(next) = next.filter(|_| status.leader == Some(NodeId(node))) {
@@ -122,22 +124,24 @@ impl Broker {
             is_wanted: wanted,
         };
         self.apply(&decision).await?;
-        // A leader takes one change at a time, and the next one knows nothing of it.
+        // Repeat the request: a leader accepts one change at a time, and a new leader does not know
+        // what its predecessor was asked.
         let is_done = || group.status().members.contains(&node) == wanted;
         insist(CHANGE_AGAIN, || group.change_members(change), is_done).await
     }
 
-    /// Lets another member lead a replica group.
+    /// Transfers the leadership of a replica group to another member.
     ///
     /// # Errors
-    /// It cannot be done, or not in time.
+    /// The transfer is refused or times out.
     pub async fn transfer_leader(&self, number: u32, to: u64) -> Result<(), MembersFault> {
         if !self.is_up(NodeId(to)) {
             return Err(MembersFault::NodeNotRunning(to));
         }
         let group = self.replica_group(number)?;
         let to = NodeId(to);
-        // A member whose log ends earlier is not elected; by the next time it has caught up.
+        // A member whose log is behind loses the election. It will have caught up by the next
+        // attempt.
         insist(
             TRANSFER_AGAIN,
             || group.transfer_leader(to),
@@ -158,7 +162,7 @@ impl Broker {
     }
 }
 
-/// Asks again and again until it is done, within [`CHANGE_TIME_MAX`].
+/// Repeats a request at an interval until `is_done` returns true, for at most [`CHANGE_TIME_MAX`].
 async fn insist(
     every: Duration,
     ask: impl Fn() -> Result<(), MemberError>,

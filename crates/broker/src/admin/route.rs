@@ -1,4 +1,5 @@
-//! Where a message would go, and by which bindings; nothing is published by asking.
+//! Explains which queues a message would be routed to, and through which bindings, without
+//! publishing it.
 
 use amqp::Table;
 use broker_core::metadata::Destination;
@@ -10,18 +11,18 @@ use crate::broker::Broker;
 /// A queue that a message would reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reached {
-    /// The queue.
+    /// The queue's name.
     pub queue: QueueName,
-    /// Exchanges and bindings on the way, in words.
+    /// A description of the exchanges and bindings on the route.
     pub why: String,
 }
 
 impl Broker {
-    /// The queues that a message of this exchange, key and headers would reach, with the way to
-    /// each.
+    /// Returns the queues that a message with this exchange, routing key and headers would reach,
+    /// each with its route.
     ///
     /// # Errors
-    /// The vhost or the exchange is missing.
+    /// The vhost or the exchange does not exist.
     pub fn route_of(
         &self,
         vhost: &VhostName,
@@ -57,7 +58,8 @@ fn leads_to(via: &Via, id: broker_core::metadata::QueueId, name: &str) -> bool {
         Via::QueueName(queue) => *queue == id,
         Via::Binding(binding) => match &binding.destination {
             Destination::Queue(queue) => queue.as_str() == name,
-            // On the way to every queue behind that exchange.
+            // An exchange-to-exchange binding is on the route to every queue behind its
+            // destination.
             Destination::Exchange(_) => true,
         },
         Via::AlternateExchange(_) | Via::Delay { .. } => true,

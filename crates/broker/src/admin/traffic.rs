@@ -1,4 +1,4 @@
-//! The counters of the node, summed over open and closed connections.
+//! The node's counters, summed over open and closed connections.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use super::{ChurnCounts, DeathCounts, Octets, QueueTraffic, Reach, SizeCounts, T
 use crate::broker::Broker;
 
 impl Broker {
-    /// What went over connections since the node started, those that are closed included.
+    /// Returns the socket traffic since the node started, including that of closed connections.
     pub fn octets(&self) -> Octets {
         let mut sum = self.node().stats.traffic.octets();
         for session in &self.node().sessions {
@@ -24,22 +24,23 @@ impl Broker {
         sum
     }
 
-    /// A client has tried to log in over AMQP.
+    /// Counts a successful or failed AMQP login.
     pub fn note_login(&self, let_in: bool) {
         self.node().stats.traffic.login(let_in);
     }
 
-    /// Logins over AMQP that were let in, and those that were refused.
+    /// Returns the numbers of successful and of failed AMQP logins.
     pub fn logins(&self) -> (u64, u64) {
         self.node().stats.traffic.logins()
     }
 
-    /// What came and went since the node started.
+    /// Returns how many connections, channels and queues were created and closed or deleted since
+    /// the node started.
     pub fn churn(&self) -> ChurnCounts {
         self.node().stats.traffic.churn()
     }
 
-    /// What passed through the node since it started, by vhost that exists, and all in all.
+    /// Returns the message counts since the node started: for each existing vhost, and in total.
     pub fn traffic(&self) -> (HashMap<VhostName, TrafficCounts>, TrafficCounts) {
         let (closed, mut total) = self.node().stats.traffic.closed();
         let mut by_vhost: HashMap<VhostName, TrafficCounts> = closed.into_iter().collect();
@@ -60,7 +61,8 @@ impl Broker {
         (by_vhost, total)
     }
 
-    /// A number for each vhost that was created since the node started. A new vhost under an old name has another one.
+    /// Returns a generation number for each vhost created since the node started. A vhost that is
+    /// recreated under the same name gets a new number.
     pub fn vhost_generations(&self) -> HashMap<VhostName, u64> {
         let generations = self.node().stats.traffic.generations.iter();
         generations
@@ -68,17 +70,17 @@ impl Broker {
             .collect()
     }
 
-    /// What deleted queues of a type did while they were there.
+    /// Returns the summed message counts of the deleted queues of a type.
     pub fn traffic_of_deleted_queues(&self, kind: QueueKind) -> QueueTraffic {
         self.node().stats.traffic.of_deleted_queues(kind)
     }
 
-    /// Messages that died in queues of a type.
+    /// Returns how many messages were dead-lettered or dropped in queues of a type.
     pub fn deaths(&self, kind: QueueKind) -> DeathCounts {
         self.node().stats.traffic.deaths(kind)
     }
 
-    /// Sizes of the messages that were published.
+    /// Returns the histogram of the sizes of published messages.
     pub fn message_sizes(&self) -> SizeCounts {
         let mut sizes = self.node().stats.traffic.sizes();
         for session in &self.node().sessions {
@@ -89,7 +91,8 @@ impl Broker {
         sizes
     }
 
-    /// Messages that came into an exchange, and copies that left it for queues.
+    /// Returns the number of messages published to an exchange, and of copies that it routed to
+    /// queues.
     pub fn exchange_traffic(&self, vhost: &VhostName, exchange: &str) -> Option<(u64, u64)> {
         Some(
             self.node()
@@ -101,18 +104,20 @@ impl Broker {
         )
     }
 
-    /// Messages that came into exchanges that are deleted, and copies that left them for queues.
+    /// Returns the number of messages published to exchanges that have since been deleted, and of
+    /// copies that they routed to queues.
     pub fn traffic_of_deleted_exchanges(&self) -> (u64, u64) {
         self.node().stats.traffic.exchanges.of_deleted()
     }
 
-    /// Messages published to an exchange that no queue took: returned ones, and dropped ones.
+    /// Returns the numbers of returned and of dropped unroutable messages of an exchange.
     pub fn exchange_unroutable(&self, vhost: &VhostName, exchange: &str) -> Option<(u64, u64)> {
         let exchanges = &self.node().stats.traffic.exchanges;
         Some(exchanges.find(vhost, exchange)?.unroutable_counts())
     }
 
-    /// What became of the messages of each exchange that was published to, by vhost and name.
+    /// Returns the confirms and the per-queue routing counts of each exchange that was published
+    /// to, by vhost and name.
     pub fn exchange_reach(&self) -> HashMap<(VhostName, Box<str>), Reach> {
         let exchanges = &self.node().stats.traffic.exchanges.by_name;
         let each = exchanges
@@ -123,7 +128,7 @@ impl Broker {
             let channels = session.channels.lock().clone();
             for sent in channels.iter().flat_map(|channel| channel.sent()) {
                 let key = (session.options.vhost.clone(), sent.exchange().into());
-                // One that was deleted since is not shown.
+                // Skip exchanges that have been deleted since.
                 if let Some(reach) = reach.get_mut(&key) {
                     reach.add(&sent);
                 }

@@ -1,8 +1,8 @@
-//! Looks at a data directory that no broker uses: which messages it holds, what is damaged, and saves the
-//! readable ones to a folder.
+//! Checks a data directory that is not in use: reports its messages and any damage, and optionally
+//! salvages the readable messages into another directory.
 //!
-//! Changes nothing in the directory. Knows the batches and states of this crate; the bytes below
-//! are read by `storage`.
+//! The entry point is [`check_data`]. It changes nothing in the data directory. `storage` reads the
+//! files, and this module interprets the batches and checkpoints in them.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -23,66 +23,69 @@ use crate::engine::route::keeps;
 use crate::format::batch::{Blob, Command, Commands};
 use crate::format::ids::{METADATA_STREAM, entry_id};
 
-/// Files of salvaged messages that are open at once.
+/// The maximum number of salvage files that are open at once.
 const OPEN_MAX: usize = 128;
 
 /// Why a data directory cannot be checked.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
-    /// It is no data directory, in use, or cannot be read.
+    /// The path is not a data directory, is in use, or cannot be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The folder for salvaged messages cannot be written.
+    /// The salvage directory cannot be written.
     #[error("cannot write {}: {source}", path.display())]
     Write {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
-/// What a data directory holds.
+/// The result of checking a data directory.
 #[derive(Debug)]
 pub struct DataReport {
-    /// The files, and what is damaged in them.
+    /// The files that were checked, and the damage found in them.
     pub checked: Checked,
-    /// Whether vhosts, users and queues can be read. If not, queues have numbers for names.
+    /// Whether vhosts, users and queues can be read. If not, queues are identified only by their
+    /// ids.
     pub metadata_readable: bool,
-    /// The queues that have messages, in order of their numbers.
+    /// The queues that have messages, ordered by id.
     pub queues: Vec<QueueFound>,
-    /// One sentence for each lost file, and for each state that a start would refuse.
+    /// One sentence for each lost file, and for each checkpoint or store that would prevent a
+    /// start.
     pub problems: Vec<String>,
 }
 
 impl DataReport {
-    /// Whether nothing is damaged, lost or unreadable.
+    /// Returns whether nothing is damaged, lost or unreadable.
     pub fn is_intact(&self) -> bool {
         self.metadata_readable && self.checked.damage.is_empty() && self.problems.is_empty()
     }
 }
 
-/// A queue's messages on disk.
+/// The messages found on disk for one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueFound {
-    /// Its number.
+    /// The queue's id.
     pub queue: QueueId,
-    /// `vhost/name`; `None` when the metadata cannot be read.
+    /// The queue's `vhost/name`, or `None` if the metadata cannot be read.
     pub name: Option<String>,
-    /// Live messages that can be read.
+    /// The number of live messages that can be read.
     pub messages: u64,
-    /// Their bytes.
+    /// The size of their properties and bodies.
     pub bytes: u64,
-    /// Where they were saved.
+    /// The file that they were salvaged to.
     pub saved_to: Option<PathBuf>,
 }
 
-/// Checks the directory. With a folder the readable live messages of each queue are saved there: one file a
-/// queue, one JSON object a line, property blocks and bodies in base64.
+/// Checks a data directory. If `salvage` is given, the readable live messages are saved in that
+/// directory: one file per queue and one JSON object per line, with properties and bodies in
+/// base64.
 ///
 /// # Errors
-/// It is no data directory, a broker uses it, or the folder cannot be written. Damage is no error:
-/// it is in the report.
+/// `dir` is not a data directory or is in use, or `salvage` cannot be written. Damage is not an
+/// error, and is listed in the report.
 pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, CheckError> {
     let (known, _) = StoredState::read(dir, None)?;
     if let Some(folder) = salvage {
@@ -124,7 +127,8 @@ fn problems(known: &StoredState, checked: &Checked) -> Vec<String> {
     problems
 }
 
-/// The second look: the live messages themselves.
+/// The second pass over the directory, which counts and salvages the live messages. The first pass
+/// is [`StoredState::read`].
 struct Saving<'a> {
     known: &'a StoredState,
     folder: Option<&'a Path>,
@@ -185,7 +189,7 @@ impl Saving<'_> {
             publishes += 1;
             let blob = &payload[blob_at as usize..][..blob_len as usize];
             for queue in targets.iter() {
-                // What the state covers is in segments, or dead.
+                // A message that the checkpoint covers is either in a segment or dead.
                 let state = self.known.states.get(&queue);
                 if state.is_none_or(|(covered, _)| *covered < index) {
                     self.message(queue, id, meta.persistent, blob);
@@ -231,7 +235,7 @@ impl Saving<'_> {
                     .drain()
                     .try_for_each(|(_, mut file)| file.flush())?;
             }
-            // The first message of a queue begins its file.
+            // A queue's first message creates its file.
             let begun = self.queues.contains_key(&queue);
             let mut options = OpenOptions::new();
             let options = match begun {
@@ -270,7 +274,7 @@ impl Saving<'_> {
     }
 }
 
-/// A name that every file system takes, and that no other queue has.
+/// Returns a file name that is valid on every file system and unique to the queue.
 fn file_name(queue: u64, name: Option<&str>) -> String {
     let plain = |c: char| {
         if c.is_ascii_alphanumeric() || "._-".contains(c) {

@@ -1,7 +1,9 @@
-//! Says which queues the loss of a data file affects, and accepts the loss.
+//! Handles lost data files: reports which queues are affected, and lets an operator accept the
+//! loss.
 //!
-//! A standalone node continues with its remaining files. A cluster member cannot, because it would
-//! vote without what it has acknowledged; `member_repair` repairs it.
+//! [`open_storage`] detects a loss at startup, and [`accept_loss`] makes the directory usable
+//! again. A standalone node continues with its remaining files. A cluster member cannot, because it
+//! would vote without entries that it has acknowledged. It is repaired by `member_repair`.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +20,7 @@ use crate::format::ids::{index_of, stream_of};
 use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
 
-/// The most queues that are named for one file, and the most files in one error.
+/// The maximum number of queues listed for one file, and of files listed in one error.
 const NAMED_MAX: usize = 10;
 
 /// Why a loss cannot be accepted.
@@ -37,19 +39,20 @@ pub enum AcceptError {
     Metadata,
 }
 
-/// What was given up.
+/// The result of [`accept_loss`].
 #[derive(Debug, Default)]
 pub struct AcceptedLoss {
-    /// One sentence for each lost file; none if nothing was lost, and nothing was changed.
+    /// One sentence for each lost file. Empty if nothing was lost, in which case nothing was
+    /// changed.
     pub lost: Vec<String>,
-    /// The new names of files that cannot be used any more.
+    /// The new paths of the files that can no longer be used.
     pub set_aside: Vec<PathBuf>,
 }
 
-/// Makes the data directory of a stopped node open again without the files that were lost.
+/// Repairs the data directory of a stopped node so that it opens without the lost files.
 ///
 /// # Errors
-/// See [`AcceptError`].
+/// See `AcceptLossError`.
 pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptError> {
     let (known, checked) = StoredState::read(dir, None)?;
     if known.is_clustered {
@@ -104,7 +107,7 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
     let (Some(member), OpenError::Lost { .. }) = (member, &error) else {
         return Err(error);
     };
-    // Refuses the directory of another node.
+    // Fails if the directory belongs to another node.
     identity::load(dir, member.node)?;
     let Ok(Some(set_aside)) = member_repair::repair_if_lossless(dir, member.node)
         .inspect_err(|error| tracing::warn!(%error, "failed to repair the data directory"))
@@ -117,8 +120,11 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
     Ok(Storage::open(dir, options.storage.clone())?)
 }
 
-/// Queues are numbered in the order of their declarations. After a lost declaration, later
-/// records would reach the wrong queues, so the journal then ends with the first lost file.
+/// Decides what else must be discarded to keep the remaining files consistent.
+///
+/// Queue ids are assigned in the order of declaration. After a lost declaration, later records
+/// would be applied to the wrong queues, so in that case the journal is cut off at the first lost
+/// file.
 fn plan_repair(dir: &Path, known: &StoredState, checked: &Checked) -> Result<Repair, AcceptError> {
     let mut repair = Repair::default();
     let lacks_declarations = known.lacks_declarations();
@@ -138,7 +144,8 @@ fn plan_repair(dir: &Path, known: &StoredState, checked: &Checked) -> Result<Rep
     }
     repair.stores = unknown_stores;
 
-    // A message may be in a segment although its record is lost; no new one may get its id.
+    // A message may be in a segment although its journal record is lost. Its id must not be
+    // assigned to a new message.
     let mut last_index = 0;
     storage::check(dir, |found| {
         if let Found::Item { id, .. } = found {
@@ -147,7 +154,7 @@ fn plan_repair(dir: &Path, known: &StoredState, checked: &Checked) -> Result<Rep
     })?;
     let metadata = known.metadata.read();
     let last_group = metadata.queues().map(|queue| queue.group).max();
-    // Classic queues come first, then the groups of quorum queues.
+    // The stream of the classic queues comes first, followed by those of the quorum queue groups.
     let streams = (0..=last_group.unwrap_or(0) + 1).map(stream_of);
     repair.last_indexes = streams.map(|stream| (stream, last_index)).collect();
     Ok(repair)
@@ -158,7 +165,7 @@ fn has_lost_checkpoints(checked: &Checked) -> bool {
     losses.any(|loss| loss.file == LostFile::Checkpoints)
 }
 
-/// Adds the affected queues to an error about lost files; other errors stay as they are.
+/// Adds the affected queues to an error about lost files. Other errors are passed through.
 fn explain(dir: &Path, error: StorageError) -> OpenError {
     let StorageError::Lost(losses) = &error else {
         return OpenError::Storage(error);
@@ -180,7 +187,7 @@ fn explain(dir: &Path, error: StorageError) -> OpenError {
     OpenError::Lost { files }
 }
 
-/// One sentence for each loss, with the queues that it affects.
+/// Returns one sentence for each loss, naming the queues that it affects.
 pub(crate) fn describe(known: &StoredState, losses: &[Loss]) -> Vec<String> {
     let metadata = known.metadata.read();
     let sentences = losses.iter().map(|loss| {
@@ -210,7 +217,8 @@ fn owner_of(metadata: &Metadata, store: StoreId) -> String {
     }
 }
 
-/// All queues share the journal and the checkpoint file, and nothing else says what these held.
+/// Lists the durable queues. Any of them may be affected by a lost journal or checkpoint file,
+/// because all queues share those files and nothing else records what they held.
 fn any_queue(metadata: &Metadata) -> String {
     let durable = metadata.queues().filter(|queue| queue.durable);
     let mut names: Vec<String> = durable.map(|queue| name_of(queue)).collect();

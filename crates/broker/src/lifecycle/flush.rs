@@ -1,5 +1,49 @@
-//! The broker's side of storage: which items of a full journal file are still wanted, where they
-//! went, and the state of a queue in a few bytes.
+//! The broker's side of the journal flush: selects the live messages of a full journal file,
+//! records their new locations, and writes checkpoints.
+//!
+//! [`StoreOwner`] implements `storage::Owner` and is called by the storage's background thread.
+//! Storage does not interpret records. It knows *stores* (a queue, the metadata, or a replica
+//! group's own state), *items* (the messages of a queue) and *streams* (the log of one group).
+//! Page-out and compaction use the same interface.
+//!
+//! # The flush
+//!
+//! All queues append to one journal, and a journal file can be recycled only when nothing depends
+//! on it. Storage flushes the oldest file in these steps:
+//!
+//! 1. It waits until every record in the file has been applied (`applied`). Before that, the queues
+//!    do not know all the messages in the file.
+//! 2. It asks which stores the file affects (`touched`), and for their messages that are still live
+//!    (`live_items`). It copies or hard-links those into segments and syncs them.
+//! 3. It reports the new locations (`relocated`). The queues then drop their in-memory copies.
+//! 4. It stores a checkpoint for each affected store (`checkpoint`).
+//! 5. It removes the file from the manifest and recycles it (`released`).
+//!
+//! A crash between any two steps leaves the file in the journal, so recovery replays it and the
+//! flush runs again. A message that is then both in a segment and in the journal has the same id in
+//! both, and is restored once.
+//!
+//! # Checkpoints
+//!
+//! Segments keep the messages of a recycled file, and the checkpoint keeps the effects of its other
+//! records. A queue's checkpoint holds a *floor* below which all ids are dead, the dead ranges
+//! above the floor, the state of requeued messages and the delivery watermark
+//! (`format::checkpoint`). It is stored with a *covered* index: the last index of the queue's
+//! stream in the files flushed so far. Recovery starts from the checkpoint and replays only the
+//! records after that index.
+//!
+//! Queues keep running during a flush, and are locked for one slice of messages at a time. A
+//! message can therefore be acknowledged after it was copied. `relocated` then marks the copy as
+//! dead, so the checkpoint that follows prevents it from being restored.
+//!
+//! # Pending removals
+//!
+//! The leader of a replicated queue removes a message before its group has committed the removal
+//! (`log::pending_removals`). If the leader fails in between, the other members keep the message,
+//! so the removal must not show on this node's disk either. The flush cannot wait for the commit,
+//! because the commit may need the journal space that the flush frees. Instead it treats such
+//! messages as live: they are copied to segments, the checkpoint does not list them as dead, and a
+//! segment that they have emptied is deleted only after the commit (`open_ends`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +65,7 @@ use crate::queue::Queue;
 use crate::resources::memory::ENTRY_BYTES;
 use crate::session::node::{Node, WeakNode};
 
-/// Items handed to the flush at once; the queue's lock is held for no longer.
+/// The number of live messages returned to storage per call. Bounds how long the queue is locked.
 const LIVE_ITEMS_SLICE: usize = 1_000;
 
 pub(crate) struct StoreOwner {
@@ -39,7 +83,8 @@ impl StoreOwner {
     }
 }
 
-/// The bytes of an entry for a segment; `None` when they are in one already.
+/// Converts a queue entry into an item for a segment. Returns `None` if the message is not in
+/// memory, which means that it is in a segment already.
 fn live_item(entry: &EntryView<'_, Content>) -> Option<LiveItem> {
     let Content::Resident { batch, at, len } = &*entry.content else {
         return None;
@@ -58,7 +103,8 @@ fn live_item(entry: &EntryView<'_, Content>) -> Option<LiveItem> {
     })
 }
 
-/// The same for a message whose end is not committed. Its queue has forgotten when it expires.
+/// Like [`live_item`], for a message whose removal is not committed yet. The item has no expiry
+/// time, because the queue no longer knows it.
 fn ended_item(queue: &Queue, id: EntryId, content: &Content) -> Option<LiveItem> {
     let Content::Resident { batch, at, len } = content else {
         return None;
@@ -78,7 +124,8 @@ fn ended_item(queue: &Queue, id: EntryId, content: &Content) -> Option<LiveItem>
     })
 }
 
-/// Puts such messages among live items, in the order of ids: if this node dies, they live.
+/// Adds the messages with pending removals to the live items, keeping id order. If this node fails
+/// before the commit, those messages are still live.
 fn add_ended(
     node: &Node,
     queue: &Queue,
@@ -106,7 +153,8 @@ impl Owner for StoreOwner {
         let Some(node) = self.node.upgrade() else {
             return false;
         };
-        // In this order: what is in the file is known when all its records were taken in.
+        // The order matters: the file's index is complete only after all of its records have been
+        // processed.
         self.commits.applied(last)
             && node
                 .replication
@@ -128,7 +176,8 @@ impl Owner for StoreOwner {
             .queue(store)
             .filter(|queue| queue.lane.is_replicated())?;
         let group = queue.lane.group()?;
-        // Whoever has its lock may have released a place and not told the group yet.
+        // A thread that holds the queue's lock may have released a segment location without having
+        // passed the removal to the group yet.
         queue.while_cold(|state| queue.tell_gone(&node, state));
         let (lot, node) = (node.groups.open_ends(group)?, self.node.clone());
         let is_committed =
@@ -241,7 +290,8 @@ impl Owner for StoreOwner {
             });
             match first {
                 None => u64::MAX,
-                // Its segments must hold all that comes before their last message (`queue::lazy_load`).
+                // The segments of a replicated queue must hold every live message that is older
+                // than their newest one (see `queue::lazy_load`).
                 Some(_) if is_replicated => 0,
                 Some(entry) => entry.id.0,
             }
@@ -281,7 +331,8 @@ impl Owner for StoreOwner {
         }
         let queue = self.queue(store)?;
         let group = queue.lane.group()?;
-        // How far the flushed file goes: what is in later files is replayed from them.
+        // The checkpoint covers the log up to the end of the file being flushed. Recovery replays
+        // later records from their own files.
         let covered = node.files.flushed(stream_of(group));
         queue.with_state(|state| {
             if state.is_deleted() {

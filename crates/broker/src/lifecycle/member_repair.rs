@@ -1,12 +1,13 @@
-//! Repairs a cluster member that has lost files, by fetching its replicated data from its peers.
+//! Repairs a cluster member that has lost files, so that it fetches its replicated data from its
+//! peers.
 //!
-//! Such a member must not keep a part of a replicated log: it would vote as if it had all of it.
-//! So it gets new storage files that hold only its classic queues, which no other node has, and is
-//! marked as restored. It then starts like a node with a new disk. The old files are set aside,
-//! never deleted.
+//! Such a member must not keep part of a replicated log, because it would vote as if it had all of
+//! it. It therefore gets new storage files that hold only its classic queues, which no other node
+//! has, and is marked as restored. It then starts like a node with a new disk. The old files are
+//! set aside, never deleted.
 //!
-//! The new files are built in `refetch.tmp/`. Renaming that to `refetch/` commits the repair; any
-//! later start finishes the exchange of the files.
+//! The new files are built in `refetch.tmp/`. Renaming that directory to `refetch/` commits the
+//! repair. If the swap of old and new files is interrupted after that, the next start finishes it.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -23,11 +24,11 @@ use crate::log::LOCAL_LANE;
 
 const BUILDING: &str = "refetch.tmp";
 const COMMITTED: &str = "refetch";
-/// Where the old files collect within [`COMMITTED`].
+/// The subdirectory of `refetch/` that collects the old files.
 const OLD: &str = "old";
 
-/// Repairs the directory if the other nodes have everything that was lost. Returns where the old
-/// files are, or `None` if an operator has to accept a loss.
+/// Repairs the directory if the other nodes have everything that was lost. Returns the directory
+/// with the old files, or `None` if an operator has to accept a loss.
 pub(crate) fn repair_if_lossless(dir: &Path, node: u64) -> Result<Option<PathBuf>, StorageError> {
     let (known, checked) = StoredState::read(dir, None)?;
     if !known.is_clustered || !known.metadata_readable || known.is_only_voter_of_a_group(node) {
@@ -55,7 +56,8 @@ pub(crate) fn repair_if_lossless(dir: &Path, node: u64) -> Result<Option<PathBuf
     commit(dir).map_err(failed(dir))
 }
 
-/// Repairs the directory with what is left of its classic queues. Returns where the old files are.
+/// Repairs the directory, keeping what is left of its classic queues. Returns the directory with
+/// the old files.
 pub(crate) fn repair(
     dir: &Path,
     known: &StoredState,
@@ -65,7 +67,7 @@ pub(crate) fn repair(
     commit(dir).map_err(failed(dir))
 }
 
-/// Finishes a repair that was committed. Returns where the old files are, if there was one.
+/// Finishes a committed repair, if there is one, and returns the directory with the old files.
 pub(crate) fn finish(dir: &Path) -> Result<Option<PathBuf>, StorageError> {
     exchange_files(dir).map_err(failed(dir))
 }
@@ -87,7 +89,8 @@ fn classic_queues(known: &StoredState, checked: &Checked) -> Selection {
     }
 }
 
-/// Returns whether some of the selection may have been unreadable.
+/// Copies the selection into new storage files. Returns whether part of it may have been
+/// unreadable.
 fn build(dir: &Path, selection: &Selection) -> Result<bool, StorageError> {
     let building = dir.join(BUILDING);
     data_dir::remove(&building).map_err(failed(dir))?;
@@ -145,7 +148,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (dir, new) = (dir.path(), dir.path().join(COMMITTED));
         fs::create_dir_all(new.join(OLD)).expect("created");
-        // The first entry is exchanged, the second is half way, and the others are untouched.
+        // The first entry is swapped, the second is half swapped, and the others are untouched.
         for (step, name) in DURABLE_ENTRIES.into_iter().enumerate() {
             let old_dir = if step < 2 { &new.join(OLD) } else { dir };
             let new_dir = if step < 1 { dir } else { &new };

@@ -1,6 +1,7 @@
-//! After the start: takes in what the queues have on disk, one after the other, while the node serves.
+//! Loads the queues' segments in the background after startup, one queue at a time, while the node
+//! already serves clients.
 //!
-//! Knows queues as things that can be woken. A queue that somebody asks for first is taken in then.
+//! A queue that is needed before its turn is loaded on demand (`queue::lazy_load`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,7 @@ use parking_lot::Mutex;
 use crate::queue::Queue;
 use crate::session::node::Node;
 
-/// The thread that loads the queues, until it is done or the node stops.
+/// Owns the thread that loads the queues. The thread runs until it is done or the node stops.
 #[derive(Default)]
 pub(crate) struct Preloader {
     stop: Arc<AtomicBool>,
@@ -30,7 +31,8 @@ impl Preloader {
         Ok(())
     }
 
-    /// Ends the thread; what it has not come to is left for the next start.
+    /// Stops the thread and waits for it. Queues that it has not reached are left for the next
+    /// start.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Ordering::Release);
         let thread = self.thread.lock().take();
@@ -44,7 +46,8 @@ fn warm(node: &Node, stop: &AtomicBool) {
     let queues: Vec<Arc<Queue>> = node.all_queues();
     let started = Instant::now();
     for queue in &queues {
-        // In pieces, so that whoever asks for the queue meanwhile waits for the rest only.
+        // Load in pieces, so that a caller that needs the queue meanwhile waits only for the
+        // remainder.
         while !stop.load(Ordering::Acquire) && queue.take_in_some() {}
         if stop.load(Ordering::Acquire) {
             return;

@@ -1,8 +1,31 @@
-//! Start-up: metadata and queues from checkpoints and the journal. What queues have in segments is left
-//! until the journal or somebody else needs it.
+//! Rebuilds the metadata and the queues at startup, from checkpoints and the journal.
 //!
-//! Everything here can be interrupted and done again: it changes nothing on disk. A message found
-//! both in a segment and in the journal has one id and is taken once.
+//! The entry point is [`recover`]. Its input is what the journal flush (`lifecycle::flush`) left on
+//! disk: segments with messages, a checkpoint for each store, and the journal files that were not
+//! recycled yet. A checkpoint has a *covered* index, the last record of its stream whose effects it
+//! includes.
+//!
+//! Recovery restores the metadata checkpoint first, and creates each queue and delayed-message
+//! store from its own checkpoint. It then replays the journal in order. A metadata record may
+//! declare, reconfigure or delete a queue. A batch applies its publishes, removals and requeues to
+//! the queues that exist and whose checkpoints do not cover it. Replay runs no queue rules, because
+//! the log already holds their results. Changed queue settings are enforced only at the end, when
+//! all messages are in place. Finally, the stores of deleted queues are dropped.
+//!
+//! Segments are not read up front. They are loaded when the replay, a client or
+//! `lifecycle::preload` first needs them, so startup reads segments only for the queues that appear
+//! in the journal.
+//!
+//! In a cluster, the records of replicated groups are passed to `Replication`, which rebuilds the
+//! Raft logs from them. They are applied later, once they are known to be committed. The
+//! declaration of a queue may be among those entries, so the checkpoints and batches of a queue
+//! that is not known yet are kept until it is declared.
+//!
+//! Recovery can be interrupted and repeated at any point, because the replay changes nothing on
+//! disk. A crash during a flush can leave a message both in a segment and in the journal. Its id is
+//! derived from its position in the log, so both copies have the same id and it is restored once.
+//! Where the files contradict each other or the configuration, for example with a store that is
+//! newer than the metadata of a standalone node, the start fails instead of discarding data.
 
 use std::sync::Arc;
 
@@ -19,10 +42,11 @@ use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_
 use crate::queue::Queue;
 use crate::session::node::Node;
 
-/// What is known of the stores before the journal is read.
+/// The queue checkpoints, read before the journal is replayed, and the work left for after the
+/// replay.
 struct Stores {
     checkpoints: FxHashMap<StoreId, (u64, Checkpoint)>,
-    /// Queues whose settings changed on the way.
+    /// Queues whose settings changed during the replay.
     reconfigured: FxHashSet<QueueId>,
 }
 
@@ -47,14 +71,14 @@ impl Stores {
         })
     }
 
-    /// What the store's checkpoint says; nothing when there is none.
+    /// Takes the store's checkpoint, or returns an empty one if it has none.
     fn take(&mut self, store: StoreId) -> Checkpoint {
         let kept = self.checkpoints.get_mut(&store);
         kept.map(|(_, checkpoint)| std::mem::take(checkpoint))
             .unwrap_or_default()
     }
 
-    /// Highest index of its stream whose effects are in the store's checkpoint.
+    /// Returns the highest index of the store's stream whose effects are in its checkpoint.
     fn covered(&self, store: StoreId) -> u64 {
         self.checkpoints
             .get(&store)
@@ -62,7 +86,7 @@ impl Stores {
     }
 }
 
-/// Restores the node's state. Afterwards the journal can be started.
+/// Restores the node's state. The journal can be started afterwards.
 pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenError> {
     let checkpoint = recovery.checkpoint(METADATA_STORE)?;
     let control = recovery.checkpoint(control_store(METADATA_STREAM))?;
@@ -97,7 +121,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
             node.publish_queue(queue);
         }
     }
-    // Those that are not there were deleted.
+    // A queue below this id that does not exist now has been deleted.
     let next = node.metadata.read().next_queue();
     node.heard_of_queues_below(next.0);
     let replayed =
@@ -110,7 +134,8 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         }
     }
     if let Some(replication) = &node.replication {
-        // Metadata that came from another member is saved before its group's own state is.
+        // Metadata received from another member is saved before the state of the metadata group, so
+        // a missing group state alone does not prove that the directory is standalone.
         if has_metadata && control.is_none() && !replication.was_in_a_cluster() {
             return Err(OpenError::NotClustered);
         }
@@ -124,7 +149,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         if store == METADATA_STORE || node.queue(QueueId(store.0)).is_some() {
             continue;
         }
-        // Only what was known once can have been deleted.
+        // A store can belong to a deleted queue only if the metadata has allocated its id.
         if store.0 >= next.0 {
             return Err(OpenError::OldMetadata { queue: store.0 });
         }
@@ -133,7 +158,8 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     Ok(replayed)
 }
 
-/// A queue of a group that this node does not run would be lost silently.
+/// Fails if the queue belongs to a replica group that this node does not run. Such a queue would
+/// otherwise be lost silently.
 fn in_a_group_of_ours(node: &Node, record: &QueueRecord) -> Result<(), OpenError> {
     if record.kind == QueueKind::Quorum && record.group >= node.group_count {
         return Err(OpenError::FewerGroups {
@@ -165,8 +191,8 @@ fn replay_record(
     })
 }
 
-/// The queue that a command is about, if it still exists and does not have the command's effects
-/// from its checkpoint.
+/// Returns the queue that a command must be applied to. Returns `None` if the queue does not exist,
+/// or if its checkpoint already covers the record.
 fn live(node: &Node, stores: &Stores, record: &ReplayedRecord, queue: u64) -> Option<Arc<Queue>> {
     let id = QueueId(queue);
     let found = node.queue(id);
@@ -177,7 +203,7 @@ fn live(node: &Node, stores: &Stores, record: &ReplayedRecord, queue: u64) -> Op
         .note(Some(record.at), record.stream, record.index, id);
     match found {
         _ if record.index <= stores.covered(StoreId(queue)) => None,
-        // In a cluster the news of it may be an entry that is still to be applied.
+        // In a cluster, the queue's declaration may be in an entry that is not applied yet.
         None => node.replication.as_ref()?.early(id, record),
         found => found,
     }
@@ -229,7 +255,7 @@ fn replay_metadata(
                     node.queues.remove(&id);
                 }
             }
-            // Its segments are dropped at the end of the recovery.
+            // The queue's segments are dropped at the end of recovery.
             MetadataEvent::QueueDeleted { record, .. } => {
                 node.queues.remove(&record.id);
             }
@@ -237,7 +263,8 @@ fn replay_metadata(
                 if let Some(queue) = node.queue(record.id) {
                     queue.set_rules(&record.settings);
                 }
-                // Enforced at the end: the journal may still bring messages that belong before others.
+                // The settings are enforced after the replay, because the journal may still hold
+                // messages that belong before others.
                 stores.reconfigured.insert(record.id);
             }
             _ => {}

@@ -15,15 +15,16 @@ use crate::replication::membership::identity;
 
 const DESCRIPTION_BYTES_MAX: u64 = 1 << 20;
 
-/// What a restored node becomes.
+/// The role of a node after the restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreAs {
-    /// The standalone node of the backup.
+    /// The standalone node that was backed up.
     Standalone,
-    /// This member of the cluster that the backup was made of. It votes once it has caught up.
+    /// The member with this number in the cluster that was backed up. It votes once it has caught
+    /// up.
     Member(u64),
-    /// This node of a cluster that is restored as a whole. Its id is derived from the backup and
-    /// the label, so all nodes that are restored with the same label find each other.
+    /// A node of a cluster that is restored as a whole. The cluster id is derived from the backup
+    /// and the label, so all nodes restored with the same label form one cluster.
     NewCluster {
         /// The node's number.
         node: u64,
@@ -35,12 +36,12 @@ pub enum RestoreAs {
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A restore never overwrites data.
+    /// The directory already contains this file. A restore never overwrites data.
     #[error(
         "the data directory already contains `{0}`; stop the node and move the directory aside"
     )]
     NotEmpty(String),
-    /// The input is no backup, or is incomplete or damaged.
+    /// The input is not a backup, or is incomplete or damaged.
     #[error("the backup is not usable: {0}; use another backup")]
     Invalid(String),
     /// The backup was made by a later release.
@@ -61,7 +62,7 @@ pub enum RestoreError {
          fetches the quorum queues from the others"
     )]
     NoSuchNode(u64),
-    /// There was no other member to catch up with.
+    /// The backup is of a cluster of one node, so there is no other member to catch up with.
     #[error(
         "the backup is of a cluster of one node; restore it with --new-cluster, or start with an \
          empty data directory if other nodes have joined since"
@@ -72,13 +73,14 @@ pub enum RestoreError {
     Write {
         /// The file or directory.
         path: PathBuf,
-        /// What the system reported.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
-/// Unpacks a node's files into a data directory without data, and returns what they hold. Until it
-/// has succeeded, the node refuses to start and the restore can be repeated.
+/// Unpacks a node's files into a data directory that holds no data, and returns a report of their
+/// contents. Until the restore has succeeded, the node refuses to start and the restore can be
+/// repeated.
 ///
 /// # Errors
 /// See [`RestoreError`].
@@ -136,7 +138,7 @@ fn read_description(entry: Option<tar::Entry<'_, impl Read>>) -> Result<Descript
     }
 }
 
-/// Returns the number of the node whose files are wanted.
+/// Checks that the role fits the backup. Returns the number of the node whose files are restored.
 fn check_role(description: &Description, role: &RestoreAs) -> Result<u64, RestoreError> {
     let is_standalone = description.nodes == [0];
     let is_only_member = description.nodes.len() + description.skipped_nodes.len() == 1;
@@ -174,7 +176,7 @@ fn prepare_directory(dir: &Path) -> Result<(), RestoreError> {
     prepare().map_err(writing(dir))
 }
 
-/// Whether the path names one of our files, and so cannot lead out of the directory.
+/// Returns whether the path names a known data file, and so cannot escape the directory.
 fn is_data_file(name: &Path) -> bool {
     let mut parts = name.components();
     parts.all(|part| matches!(part, Component::Normal(_)))

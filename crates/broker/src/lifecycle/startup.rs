@@ -1,10 +1,10 @@
-//! What a node is waiting for while it starts, for the HTTP listeners to report.
+//! Describes what a starting node is waiting for, so that the HTTP listeners can report it.
 
 use std::sync::{Arc, OnceLock};
 
 use crate::session::node::{Node, WeakNode};
 
-/// A view of a node that `Broker::open_observed` has not returned yet. Cheap to clone.
+/// A view of a node while `Broker::open_observed` is still running. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Startup(Arc<OnceLock<WeakNode>>);
 
@@ -13,7 +13,7 @@ impl Startup {
         self.0.get_or_init(|| node.downgrade());
     }
 
-    /// Says in one line what the node is waiting for.
+    /// Returns one line that says what the node is waiting for.
     pub fn describe(&self) -> String {
         let node = self.0.get().and_then(WeakNode::upgrade);
         let Some(replication) = node.as_ref().and_then(|node| node.replication.as_ref()) else {

@@ -1,6 +1,6 @@
-//! Reads the metadata and the states of queues from a data directory that no broker uses.
+//! Reads the metadata and the queue checkpoints from a data directory that is not in use.
 //!
-//! Nothing in the directory is changed, and reading continues past whatever is damaged.
+//! Nothing in the directory is changed, and reading continues past any damage.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -16,18 +16,20 @@ use crate::format::ids::{METADATA_STORE, METADATA_STREAM, stream_of_control};
 use crate::metadata::MetadataStore;
 use crate::options::BrokerOptions;
 
-/// What must be known of everything before a message can be told dead or alive.
+/// The metadata, checkpoints and removals found in a data directory. All of them must be read
+/// before a stored message can be classified as live or dead.
 pub(crate) struct StoredState {
     pub(crate) metadata: MetadataStore,
     pub(crate) metadata_readable: bool,
-    /// Whether a member of a cluster wrote the directory.
+    /// Whether the directory was written by a cluster member.
     pub(crate) is_clustered: bool,
     /// The last known voters of each replica group, by its control stream.
     voters: HashMap<StreamId, Vec<u64>>,
-    /// The index of the last change of the metadata, and whether one before it was skipped.
+    /// The index of the last metadata change. `has_metadata_gap` is set if an earlier one is
+    /// missing.
     metadata_index: u64,
     has_metadata_gap: bool,
-    /// The highest number of a queue that the journal has a message for.
+    /// The highest queue id that a message in the journal is addressed to.
     last_target: Option<u64>,
     pub(crate) unreadable_states: Vec<StoreId>,
     pub(crate) states: HashMap<u64, (u64, Checkpoint)>,
@@ -52,7 +54,7 @@ impl StoredState {
         }
     }
 
-    /// Reads the states, and the journal up to this file or to its end.
+    /// Reads the checkpoints, and the journal up to `last_journal_file` or to its end.
     pub(crate) fn read(
         dir: &Path,
         last_journal_file: Option<FileId>,
@@ -64,25 +66,25 @@ impl StoredState {
         Ok((known, checked))
     }
 
-    /// Whether some replica group has no copy on another node.
+    /// Returns whether some replica group has no replica on another node.
     pub(crate) fn is_only_voter_of_a_group(&self, node: u64) -> bool {
         self.voters.values().any(|voters| *voters == [node])
     }
 
-    /// Whether the directory belongs to a cluster of one node.
+    /// Returns whether the directory belongs to a cluster of one node.
     pub(crate) fn is_only_member(&self) -> bool {
         let voters = self.voters.get(&cluster::control_stream(METADATA_STREAM));
         voters.is_some_and(|voters| voters.len() == 1)
     }
 
-    /// Whether the journal may depend on declarations that it does not hold.
+    /// Returns whether the journal may depend on queue declarations that are missing from it.
     pub(crate) fn lacks_declarations(&self) -> bool {
         let next = self.metadata.read().next_queue().0;
         self.has_metadata_gap || self.last_target.is_some_and(|queue| queue >= next)
     }
 
-    /// The stores of queues that the metadata never had. A member of a cluster may still learn of
-    /// them, so it has none.
+    /// Returns the stores of queues that the metadata has never contained. Always empty for a
+    /// cluster member, which may still receive their declarations.
     pub(crate) fn unknown_stores(&self, checked: &Checked) -> Vec<StoreId> {
         if self.is_clustered {
             return Vec::new();
@@ -111,7 +113,7 @@ impl StoredState {
                 }
                 None => self.unreadable_states.push(*store),
             },
-            // The control stream of a replica group.
+            // A record in the control stream of a replica group.
             Found::Record {
                 stream, payload, ..
             } if stream.0 >= 1 << 30 => {
@@ -148,7 +150,8 @@ impl StoredState {
         }
     }
 
-    /// `vhost/name` and kind; `None` when the queue was deleted.
+    /// Returns the queue's `vhost/name`, if it is known, and its type. Returns `None` if the queue
+    /// was deleted.
     pub(crate) fn queue(&self, queue: u64) -> Option<(Option<String>, QueueKind)> {
         let metadata = self.metadata.read();
         match metadata.queue_by_id(QueueId(queue)) {
@@ -156,7 +159,8 @@ impl StoredState {
                 let name = format!("{}/{}", record.vhost.as_str(), record.name.as_str());
                 Some((Some(name), record.kind))
             }
-            // Without metadata nobody knows what was deleted: better too much than too little.
+            // Without metadata it is unknown which queues were deleted. Treat this one as a quorum
+            // queue, which keeps all messages: reporting too many is better than too few.
             None if !self.metadata_readable || metadata.next_queue().0 <= queue => {
                 Some((None, QueueKind::Quorum))
             }

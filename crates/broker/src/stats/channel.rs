@@ -1,7 +1,8 @@
-//! With whom a channel deals: what it took from each queue, and what it sent to each exchange and through it to
-//! each queue.
+//! Per-channel message counts: deliveries and acks by queue, and publishes by exchange and target
+//! queue.
 //!
-//! A channel gathers over a turn, and over publishes that go the same way, so that a message costs an addition.
+//! A channel accumulates its counts over a turn, and over consecutive publishes with the same
+//! route, so that counting a message costs one addition.
 
 use std::ops::AddAssign;
 use std::sync::Arc;
@@ -12,11 +13,13 @@ use rustc_hash::FxHashMap;
 use super::exchange::ExchangeTraffic;
 use super::traffic::{QueueTraffic, TrafficCounts};
 
-/// Queues and exchanges that the figures of one channel, or of one exchange, are kept apart for. With one more they
-/// begin anew, as counters may: reply queues come and go for years. Sums are kept beside them.
+/// The maximum number of queues or exchanges with separate counts in one channel or one exchange.
+/// One more resets all of these counts, which is allowed for counters. The bound is needed because
+/// reply queues can be created and deleted for years. The totals are kept separately and are not
+/// reset.
 const PARTNERS_MAX: usize = 4_096;
 
-/// What a channel took from queues.
+/// A channel's delivery, get and ack counts, in total and by queue.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     total: QueueTraffic,
@@ -40,7 +43,8 @@ impl Taken {
     }
 }
 
-/// What is kept for a partner, which is a new one at times.
+/// Returns the counts for a queue or exchange, inserting them if needed. A full map is cleared
+/// before a new key is inserted.
 pub(super) fn partner<K: Eq + std::hash::Hash, V: Default>(
     partners: &mut FxHashMap<K, V>,
     key: K,
@@ -51,15 +55,15 @@ pub(super) fn partner<K: Eq + std::hash::Hash, V: Default>(
     partners.entry(key).or_default()
 }
 
-/// Publishes to one exchange.
+/// Counts of the publishes to one exchange.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SentCounts {
     pub(crate) published: u64,
-    /// Those among them that their publisher wants confirmed.
+    /// Publishes that were made in confirm mode.
     pub(crate) to_confirm: u64,
-    /// Those that no queue took, and that came back.
+    /// Unroutable publishes that were returned to the publisher.
     pub(crate) returned: u64,
-    /// Those that no queue took, and that are gone.
+    /// Unroutable publishes that were dropped.
     pub(crate) dropped: u64,
 }
 
@@ -72,10 +76,11 @@ impl AddAssign for SentCounts {
     }
 }
 
-/// What a channel sent to exchanges.
+/// A channel's publish counts by exchange.
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
-    /// By the place of their counters in memory, which are kept as long.
+    /// Keyed by the address of the exchange's counters. The entry holds an `Arc` to them, so the
+    /// address is not reused.
     exchanges: FxHashMap<usize, ToExchange>,
     flushes: u64,
 }
@@ -84,23 +89,23 @@ pub(crate) struct Sent {
 struct ToExchange {
     exchange: Option<Arc<ExchangeTraffic>>,
     counts: SentCounts,
-    /// When it was published to last, in flushes.
+    /// The value of `flushes` at the last publish to this exchange.
     last: u64,
     to_queues: FxHashMap<QueueId, u64>,
 }
 
-/// What a channel sent to one exchange.
+/// A channel's publish counts for one exchange.
 #[derive(Clone, Debug)]
 pub struct SentView {
     pub(super) exchange: Arc<ExchangeTraffic>,
-    /// Publishes, confirms, returned and dropped messages.
+    /// The counts of published, confirmed, returned and dropped messages.
     pub traffic: TrafficCounts,
-    /// Messages that went on to queues, some of which may be gone.
+    /// The number of messages routed to each queue. Some of the queues may have been deleted.
     pub to_queues: Vec<(QueueId, u64)>,
 }
 
 impl SentView {
-    /// The exchange's name.
+    /// Returns the exchange's name.
     pub fn exchange(&self) -> &str {
         self.exchange.name()
     }
@@ -123,7 +128,8 @@ impl Sent {
         }
     }
 
-    /// By exchange. Publishes that are not confirmed yet were the last ones, as a rule.
+    /// Returns the counts by exchange. The channel's `unconfirmed` publishes are attributed to the
+    /// most recently used exchanges, since they are usually the latest ones.
     pub(crate) fn views(&self, mut unconfirmed: u64) -> Vec<SentView> {
         let mut exchanges: Vec<&ToExchange> = self.exchanges.values().collect();
         exchanges.sort_unstable_by_key(|to| std::cmp::Reverse(to.last));

@@ -1,4 +1,4 @@
-//! What the node counts about messages, for listings and metrics.
+//! Counts the node's messages by how they left their queues, for listings and metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,24 +16,24 @@ pub(crate) struct Counters {
     settled_late: AtomicU64,
 }
 
-/// A look at the counters: messages since the node started.
+/// A snapshot of the message counts since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageCounts {
     /// Acknowledged by consumers.
     pub acked: u64,
-    /// Rejected or nacked without requeue, with nowhere to go.
+    /// Rejected or nacked without requeue, and not dead-lettered.
     pub discarded: u64,
-    /// Expired, with nowhere to go.
+    /// Expired, and not dead-lettered.
     pub expired: u64,
-    /// Dropped at a length limit, with nowhere to go.
+    /// Dropped at a length limit, and not dead-lettered.
     pub dropped_at_max_length: u64,
-    /// Dropped at the delivery limit, with nowhere to go.
+    /// Dropped at the delivery limit, and not dead-lettered.
     pub dropped_at_delivery_limit: u64,
-    /// Purged.
+    /// Removed by a purge.
     pub purged: u64,
-    /// Went to a dead-letter exchange.
+    /// Sent to a dead-letter exchange.
     pub dead_lettered: u64,
-    /// Settled by clients after the queue had taken them back: nothing came of it.
+    /// Settled by a client after the queue had already requeued them, which has no effect.
     pub settled_late: u64,
 }
 
@@ -44,7 +44,8 @@ impl Counters {
         }
     }
 
-    /// Acks are too many to be counted one by one.
+    /// Counts a removed message by its reason. Acks are too frequent to count one by one, so they
+    /// are added in bulk elsewhere.
     pub(crate) fn forgotten(&self, why: Gone) {
         let counter = match why {
             Gone::Discarded => &self.discarded,

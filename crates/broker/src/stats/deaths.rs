@@ -1,4 +1,7 @@
-//! Messages that died, by reason and by how surely their dead letters travel.
+//! Counts and logs message deaths, by reason and dead-letter strategy.
+//!
+//! As in the `x-death` header, a message *dies* when it is rejected, expires, or exceeds a length
+//! or delivery limit. It is then dead-lettered or dropped.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,32 +11,33 @@ use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-/// How surely dead letters reach their targets; the index of a [`DeathCounts`] row.
+/// The delivery guarantee for a dead letter. Also the column index in [`DeathCounts`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DeathStrategy {
-    /// Once at most.
+    /// The dead letter is published once and may be lost.
     AtMostOnce,
-    /// Until a target confirms.
+    /// The dead letter is kept and retried until its targets confirm it.
     AtLeastOnce,
-    /// There is nowhere to go.
+    /// The message is dropped, because there is no dead-letter exchange to send it to.
     Disabled,
 }
 
-/// Messages that died, by reason and strategy, in queues of one type.
+/// The deaths in all queues of one type, by reason and strategy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeathCounts {
-    /// Rows by [`DeathReason`] in its order, columns by [`DeathStrategy`] in its order.
+    /// Rows are indexed by [`DeathReason`] and columns by [`DeathStrategy`], each in declaration
+    /// order.
     pub dead: [[u64; 3]; 4],
     /// Dead letters that their targets confirmed.
     pub confirmed: u64,
 }
 
-/// Messages that died in one queue since it was made or the node started.
+/// The deaths in one queue since it was created or the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueDeaths {
-    /// Those that had nowhere to go, by [`DeathReason`] in its order.
+    /// Messages that were dropped, indexed by [`DeathReason`] in declaration order.
     pub dropped: [u64; 4],
-    /// Those with a dead letter, by [`DeathReason`] in its order.
+    /// Messages that were dead-lettered, indexed by [`DeathReason`] in declaration order.
     pub dead_lettered: [u64; 4],
 }
 
@@ -47,9 +51,9 @@ impl QueueDeaths {
     }
 }
 
-/// Deaths that the log has not told of yet. One line a second tells of all that died in a queue of
-/// one reason: a flood of messages must not be a flood of lines. Bounded by the queues that there
-/// are.
+/// Accumulates the deaths that have not been logged yet. Once a second, one line is logged for each
+/// queue, reason and strategy, so that a flood of messages does not flood the log. Bounded by the
+/// number of queues.
 #[derive(Debug, Default)]
 pub(crate) struct DeathLog {
     untold: Mutex<FxHashMap<(QueueId, DeathReason, DeathStrategy), Untold>>,
@@ -63,7 +67,7 @@ struct Untold {
 }
 
 impl DeathLog {
-    /// A message died.
+    /// Adds a death to the next log line of its queue.
     pub(crate) fn died(
         &self,
         (id, vhost, name): (QueueId, &VhostName, &QueueName),
@@ -80,7 +84,7 @@ impl DeathLog {
         deaths.messages += 1;
     }
 
-    /// Tells what there is to tell.
+    /// Logs the accumulated deaths and resets them.
     pub(crate) fn tell(&self) {
         let untold = std::mem::take(&mut *self.untold.lock());
         for ((_, reason, strategy), deaths) in untold {
@@ -105,7 +109,7 @@ impl DeathLog {
     }
 }
 
-/// The counters of one type.
+/// The death counters of one queue type.
 #[derive(Debug, Default)]
 pub(super) struct Deaths {
     dead: [[AtomicU64; 3]; 4],
@@ -113,12 +117,11 @@ pub(super) struct Deaths {
 }
 
 impl Deaths {
-    /// A message died.
     pub(super) fn died(&self, reason: DeathReason, strategy: DeathStrategy) {
         self.dead[reason as usize][strategy as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// All targets of a dead letter have it.
+    /// Counts a dead letter that all of its target queues have confirmed.
     pub(super) fn confirmed(&self) {
         self.confirmed.fetch_add(1, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
-//! What happens on the node, told to whoever listens at that moment.
+//! Broadcasts the node's events to the current subscribers.
 //!
-//! Nothing is kept: a listener that is too slow loses the oldest events and learns how many. When
-//! nobody listens, telling costs one look at a counter.
+//! Events are not stored. A subscriber that is too slow loses the oldest events and is told how
+//! many. Without subscribers, emitting an event costs one read of a counter.
 
 use std::net::SocketAddr;
 
@@ -12,36 +12,36 @@ use tokio::sync::broadcast;
 use super::incidents::Incident;
 use crate::base::clock;
 
-/// Events that wait for the slowest listener.
+/// The maximum number of events buffered for the slowest subscriber.
 const EVENTS_WAITING_MAX: usize = 4_096;
 
-/// Something that happened.
+/// An event on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// `queue.created`, `connection.closed`, `policy.set`, …
+    /// The event's name, such as `queue.created`, `connection.closed` or `policy.set`.
     pub name: &'static str,
-    /// When, in milliseconds since the epoch.
+    /// When the event occurred, in milliseconds since the epoch.
     pub at_ms: u64,
-    /// Where; `None` for what belongs to no vhost.
+    /// The vhost, or `None` if the event does not belong to one.
     pub vhost: Option<VhostName>,
-    /// The thing it happened to.
+    /// A description of the affected object.
     pub about: String,
 }
 
-/// What became of files that the operator keeps, when they were read again.
+/// The result of reloading the configuration, policy or certificate files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilesEvent {
-    /// The configuration was taken over.
+    /// The configuration was applied.
     ConfigurationReloaded,
-    /// It has faults, and nothing of it counts.
+    /// The configuration has errors, and none of it was applied.
     ConfigurationRefused,
-    /// The policy files were put into force.
+    /// The policy files were applied.
     PoliciesReloaded,
-    /// They have faults, and nothing of them counts.
+    /// The policy files have errors, and none of them was applied.
     PoliciesRefused,
-    /// Certificates were replaced.
+    /// The certificates were replaced.
     CertificatesReloaded,
-    /// New ones cannot be used; the old ones stay.
+    /// The new certificates cannot be used, so the old ones stay in use.
     CertificatesRefused,
 }
 
@@ -58,7 +58,7 @@ impl FilesEvent {
     }
 }
 
-/// The node's side: where events are told.
+/// The sending side of the event broadcast.
 pub(crate) struct Events {
     listeners: broadcast::Sender<Event>,
 }
@@ -86,7 +86,7 @@ impl Events {
             vhost: vhost.cloned(),
             about: about(),
         };
-        // The last listener may have left just now.
+        // Sending fails if the last subscriber has just left.
         let _ = self.listeners.send(event);
     }
 
@@ -114,7 +114,7 @@ impl Events {
         });
     }
 
-    // rabbitmq: names of the event exchange, where it has one
+    // rabbitmq: the event names are those of the event exchange, where it has one
     pub(crate) fn metadata(&self, event: &MetadataEvent) {
         use MetadataEvent as E;
         let put =
@@ -237,7 +237,7 @@ impl Events {
             E::Unbound { vhost, binding } => {
                 self.tell("binding.deleted", Some(vhost), || shown(binding));
             }
-            // A thing that was found as it is, or that another event tells.
+            // Either nothing changed, or another event reports the change.
             _ => {}
         }
     }
@@ -256,20 +256,20 @@ fn shown(binding: &broker_core::metadata::Binding) -> String {
     )
 }
 
-/// Someone who listens.
+/// A subscription to the node's events.
 pub struct EventListener(broadcast::Receiver<Event>);
 
-/// What a listener hears.
+/// An item received by an [`EventListener`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     /// An event.
     Event(Event),
-    /// So many were lost, since the listener was too slow.
+    /// This many events were lost because the subscriber was too slow.
     Lost(u64),
 }
 
 impl EventListener {
-    /// The next thing; `None` when the node is gone.
+    /// Waits for the next event or loss report. Returns `None` when the node has stopped.
     pub async fn next(&mut self) -> Option<Heard> {
         match self.0.recv().await {
             Ok(event) => Some(Heard::Event(event)),

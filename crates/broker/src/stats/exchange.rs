@@ -1,5 +1,7 @@
-//! What passed through exchanges. Channels gather over a turn and add once, since many publish to
-//! one exchange.
+//! Per-exchange message counts.
+//!
+//! Many channels publish to one exchange, so each accumulates its counts over a turn and adds them
+//! once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +14,7 @@ use rustc_hash::FxHashMap;
 
 use super::channel::{SentCounts, SentView, partner};
 
-/// What an exchange did.
+/// The counters of one exchange.
 #[derive(Debug)]
 pub(crate) struct ExchangeTraffic {
     name: Box<str>,
@@ -20,16 +22,16 @@ pub(crate) struct ExchangeTraffic {
     published_out: AtomicU64,
     returned: AtomicU64,
     dropped: AtomicU64,
-    /// What channels that are closed sent here.
+    /// The counts inherited from closed channels.
     of_closed: Mutex<Reach>,
 }
 
-/// What became of an exchange's messages.
+/// What happened to the messages published to an exchange.
 #[derive(Clone, Debug, Default)]
 pub struct Reach {
-    /// Messages that were confirmed.
+    /// The number of confirmed messages.
     pub confirmed: u64,
-    /// Messages that went on to queues, some of which may be gone.
+    /// The number of messages routed to each queue. Some of the queues may have been deleted.
     pub to_queues: FxHashMap<QueueId, u64>,
 }
 
@@ -58,7 +60,7 @@ impl ExchangeTraffic {
         &self.name
     }
 
-    /// Messages that no queue took: those returned to their publishers, and those dropped.
+    /// Returns the numbers of returned and of dropped unroutable messages.
     pub(crate) fn unroutable_counts(&self) -> (u64, u64) {
         (
             self.returned.load(Ordering::Relaxed),
@@ -66,8 +68,8 @@ impl ExchangeTraffic {
         )
     }
 
-    /// Many channels publish to one exchange: each adds what it gathered over a turn. Every message has left in so
-    /// many copies.
+    /// Adds the counts that a channel accumulated over a turn. Each of the messages was routed to
+    /// `copies` queues.
     pub(crate) fn add(&self, counts: SentCounts, copies: u64) {
         let add = |counter: &AtomicU64, count| counter.fetch_add(count, Ordering::Relaxed);
         add(&self.published_in, counts.published);
@@ -78,7 +80,7 @@ impl ExchangeTraffic {
         }
     }
 
-    /// A channel that published here is closed: what it did stays in the sums.
+    /// Adds the final counts of a closed channel, so that they remain in the totals.
     pub(super) fn keep(&self, sent: &SentView) {
         self.of_closed.lock().add(sent);
     }
@@ -87,7 +89,7 @@ impl ExchangeTraffic {
         self.of_closed.lock().clone()
     }
 
-    /// Messages that came in, and copies that left for queues.
+    /// Returns the number of messages published to the exchange, and of copies routed to queues.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (
             self.published_in.load(Ordering::Relaxed),
@@ -100,12 +102,12 @@ impl ExchangeTraffic {
 #[derive(Debug, Default)]
 pub(crate) struct ExchangeTable {
     pub(crate) by_name: DashMap<(VhostName, Box<str>), Arc<ExchangeTraffic>>,
-    /// What came into deleted exchanges and left them: sums do not fall.
+    /// The messages into and out of deleted exchanges, kept so that the totals never decrease.
     deleted: Mutex<(u64, u64)>,
 }
 
 impl ExchangeTable {
-    /// The counters of an exchange, made when they are first asked for.
+    /// Returns the counters of an exchange, creating them on first use.
     pub(crate) fn of(&self, vhost: &VhostName, exchange: &str) -> Arc<ExchangeTraffic> {
         self.by_name
             .entry((vhost.clone(), exchange.into()))
@@ -113,14 +115,15 @@ impl ExchangeTable {
             .clone()
     }
 
-    /// Forgets an exchange that is deleted, but not what passed through it.
+    /// Removes the counters of a deleted exchange, and adds them to the totals of deleted
+    /// exchanges.
     pub(super) fn forget(&self, vhost: &VhostName, exchange: &str) {
         if let Some((_, traffic)) = self.by_name.remove(&(vhost.clone(), exchange.into())) {
             self.keep(&traffic);
         }
     }
 
-    /// The same for all exchanges that are gone, by vhost and name.
+    /// Does the same for every exchange whose vhost and name match `is_gone`.
     pub(crate) fn forget_where(&self, is_gone: impl Fn(&VhostName, &str) -> bool) {
         self.by_name.retain(|(vhost, name), traffic| {
             let goes = is_gone(vhost, name);
@@ -138,7 +141,8 @@ impl ExchangeTable {
         deleted.1 += left;
     }
 
-    /// What came into exchanges that are deleted, and copies that left them.
+    /// Returns the number of messages published to deleted exchanges, and of copies routed from
+    /// them.
     pub(crate) fn of_deleted(&self) -> (u64, u64) {
         *self.deleted.lock()
     }

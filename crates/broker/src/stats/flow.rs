@@ -1,45 +1,45 @@
-//! Counters of flow control.
+//! The counters of flow control.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-/// What flow control did since the node started.
+/// A snapshot of the flow-control counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlowCounts {
-    /// Times that something began to hold a channel.
+    /// How often a hold on a channel began, for any cause.
     pub holds: u64,
-    /// Of these, for overfull queues.
+    /// Holds caused by an overfull queue.
     pub holds_for_capacity: u64,
-    /// For memory: a queue's own, its vhost's or the node's.
+    /// Holds caused by the memory limit of a queue, its vhost or the node.
     pub holds_for_memory: u64,
-    /// For alarms of the node.
+    /// Holds caused by a resource alarm.
     pub holds_for_alarms: u64,
     /// `channel.flow` frames sent.
     pub flow_frames: u64,
-    /// Clients that did not pause, and channels that were closed for it.
+    /// How often a client ignored a request to pause or had a channel closed by flow control.
     pub flow_ignored: u64,
-    /// Messages refused since they waited too long.
+    /// Messages rejected because they were parked for too long.
     pub timed_out: u64,
-    /// Messages refused since there was no room for them to wait.
+    /// Messages rejected because they could not be parked.
     pub no_room: u64,
-    /// Times that a channel had more parked than memory is for.
+    /// How often a channel's parked messages exceeded their memory bound.
     pub readings_stopped: u64,
-    /// Bytes that the broker's own messages went beyond capacities.
+    /// Bytes of the broker's own messages that were enqueued beyond a queue's capacity.
     pub internal_overshoot_bytes: u64,
 }
 
-/// Products that are counted apart; clients may call themselves what they like.
+/// The maximum number of client products that are counted separately. Clients can send any name.
 const PRODUCTS_MAX: usize = 64;
 
-/// What flow control did since the node started.
+/// The flow-control counters since the node started.
 #[derive(Debug, Default)]
 pub(crate) struct FlowTally {
-    /// For capacity, memory and alarms.
+    /// Indexed by cause: capacity, memory, alarm.
     pub(crate) holds: [AtomicU64; 3],
     pub(crate) flow_frames: AtomicU64,
-    /// By what clients call their library. Bounded by [`PRODUCTS_MAX`].
+    /// Keyed by the `product` in the client properties. Bounded by [`PRODUCTS_MAX`].
     ignored: Mutex<BTreeMap<Box<str>, u64>>,
     pub(crate) timed_out: AtomicU64,
     pub(crate) no_room: AtomicU64,
@@ -52,7 +52,8 @@ pub(crate) fn count(counter: &AtomicU64, by: u64) {
 }
 
 impl FlowTally {
-    /// A client of this product went on although it was asked to pause, or lost its channel for it.
+    /// Counts a client of this product that ignored a request to pause or had a channel closed by
+    /// flow control.
     pub(crate) fn ignored(&self, product: &str) {
         let mut ignored = self.ignored.lock();
         let is_known = ignored.contains_key(product) || ignored.len() < PRODUCTS_MAX;
@@ -60,7 +61,7 @@ impl FlowTally {
         *ignored.entry(product.into()).or_default() += 1;
     }
 
-    /// How often clients of each product went on.
+    /// Returns those counts by product.
     pub(crate) fn ignored_by_product(&self) -> Vec<(Box<str>, u64)> {
         let ignored = self.ignored.lock();
         let counts = ignored.iter();

@@ -1,5 +1,6 @@
-//! What happened that an operator may want to look into: told in the log, counted, and the last
-//! ones kept for listings. Must not know how they are shown.
+//! Incidents: problems in a queue that an operator may want to investigate.
+//!
+//! Each incident is logged and counted, and the most recent ones are kept for listings.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,19 +12,19 @@ use parking_lot::Mutex;
 
 use crate::base::clock;
 
-/// Incidents that are kept for listings: about 200 bytes each.
+/// The maximum number of incidents kept for listings. Each takes about 200 bytes.
 pub const INCIDENTS_KEPT_MAX: usize = 1_000;
 
-/// Why the dead letters of an at-least-once queue stay where they are.
+/// Why a queue with at-least-once dead-lettering cannot deliver its dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HeldBecause {
     /// The dead-letter exchange does not exist.
     ExchangeMissing,
-    /// The dead-letter exchange leads to no queue.
+    /// The dead-letter exchange does not route them to any queue.
     NoRoute,
     /// A target queue refused them, or could not be reached.
     Refused,
-    /// What is stored cannot be read.
+    /// The stored message cannot be read.
     Unreadable,
 }
 
@@ -38,78 +39,78 @@ impl fmt::Display for HeldBecause {
     }
 }
 
-/// One kind of incident, with what is particular to it.
+/// The kind of an incident, with its details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IncidentKind {
-    /// One consumer has given one message back too often within a minute.
+    /// A consumer has requeued the same message too often within a minute.
     PoisonLoop {
-        /// The consumer; none when the message was fetched.
+        /// The consumer, or `None` if the message was fetched with `basic.get`.
         consumer: Option<ConsumerTag>,
-        /// What the client calls its connection, else its addresses.
+        /// The client-provided connection name, or else the connection's addresses.
         client: String,
-        /// The message's number in its queue.
+        /// The message's entry id in its queue.
         entry: u64,
-        /// How often.
+        /// How often the message was requeued.
         returns: u32,
     },
-    /// A delivery was not settled in time.
+    /// A delivery was not acknowledged or rejected in time.
     DeliveryTimedOut {
-        /// The consumer; none when the message was fetched.
+        /// The consumer, or `None` if the message was fetched with `basic.get`.
         consumer: Option<ConsumerTag>,
-        /// What the client calls its connection, else its addresses.
+        /// The client-provided connection name, or else the connection's addresses.
         client: String,
-        /// The channel's number.
+        /// The channel number.
         channel: u16,
-        /// The delivery's tag; none when the channel has settled it meanwhile.
+        /// The delivery tag, or `None` if the channel has settled the delivery in the meantime.
         delivery_tag: Option<u64>,
         /// The timeout that applied.
         timeout_ms: u64,
-        /// What followed.
+        /// The action that the broker took.
         action: TimeoutAction,
     },
-    /// Dead letters are held; they are tried again.
+    /// Dead letters could not be delivered. They are kept and retried.
     DeadLettersHeld {
-        /// Why.
+        /// The cause of the failure.
         why: HeldBecause,
     },
-    /// Dead letters that were held are on their way.
+    /// Dead letters that were kept for a retry are being delivered again.
     DeadLettersReleased,
-    /// The queue is above its capacity: its publishers are held.
+    /// The queue is above its capacity, so its publishers are held.
     QueueOverfull {
-        /// Logical bytes of its messages.
+        /// The size of the queue's messages, as its limits count it.
         bytes: u64,
-        /// Its messages.
+        /// The number of messages in the queue.
         messages: u64,
     },
-    /// The queue is down to its resume capacity.
+    /// The queue has drained to its resume capacity.
     QueueUnderfull {
-        /// Logical bytes of its messages.
+        /// The size of the queue's messages, as its limits count it.
         bytes: u64,
-        /// Its messages.
+        /// The number of messages in the queue.
         messages: u64,
     },
-    /// The queue is full and refuses publishes. Told once a minute at most.
+    /// The queue is full and rejects publishes. Reported at most once a minute.
     PublishesRefused {
-        /// How many since it was told last.
+        /// The number of publishes rejected since the last report.
         messages: u64,
     },
-    /// Messages waited for the queue for longer than they may, and were refused.
+    /// Messages were rejected because they were parked for longer than the hold timeout.
     WaitedTooLong {
-        /// How many.
+        /// The number of rejected messages.
         messages: u64,
     },
-    /// Messages could not be read from the disk when their turn came: they are set aside. Told once a minute
-    /// at most.
+    /// Messages could not be read from disk when they were needed, and are set aside for a retry.
+    /// Reported at most once a minute.
     MessagesUnreadable {
-        /// How many since it was told last.
+        /// The number of unreadable messages since the last report.
         messages: u64,
-        /// What the disk said of the first, with file and offset.
+        /// The error for the first of them, with the file and the offset.
         why: String,
     },
 }
 
 impl IncidentKind {
-    /// All names, in the order of the counters.
+    /// The names of all kinds, in the order of the counters.
     pub const NAMES: [&'static str; 9] = [
         "poison-loop",
         "delivery-timed-out",
@@ -136,22 +137,22 @@ impl IncidentKind {
         }
     }
 
-    /// Its name in listings and metrics.
+    /// Returns the name used in listings and metrics.
     pub fn name(&self) -> &'static str {
         Self::NAMES[self.index()]
     }
 }
 
-/// Something that happened in a queue.
+/// An incident in a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
-    /// When, in milliseconds since the epoch.
+    /// When the incident occurred, in milliseconds since the epoch.
     pub at_ms: u64,
     /// The queue's vhost.
     pub vhost: VhostName,
-    /// The queue.
+    /// The queue's name.
     pub queue: QueueName,
-    /// What.
+    /// What happened.
     pub kind: IncidentKind,
 }
 
@@ -166,7 +167,7 @@ impl Incident {
     }
 }
 
-/// The node's incidents.
+/// The node's recent incidents, and a counter for each kind.
 #[derive(Debug, Default)]
 pub(crate) struct Incidents {
     recent: Mutex<VecDeque<Incident>>,
@@ -174,7 +175,7 @@ pub(crate) struct Incidents {
 }
 
 impl Incidents {
-    /// Tells, counts and keeps what happened in a queue.
+    /// Logs and counts an incident, and keeps it for listings.
     pub(crate) fn happened(&self, incident: Incident) {
         tell(&incident);
         self.counts[incident.kind.index()].fetch_add(1, Ordering::Relaxed);
@@ -185,18 +186,19 @@ impl Incidents {
         recent.push_back(incident);
     }
 
-    /// The vhost is deleted: a new one of its name must not show its queues and clients. The counts stay.
+    /// Removes the incidents of a deleted vhost, so that a new vhost with the same name does not
+    /// show its queues and clients. The counters are not changed.
     pub(crate) fn forget_vhost(&self, vhost: &VhostName) {
         let mut recent = self.recent.lock();
         recent.retain(|incident| incident.vhost != *vhost);
     }
 
-    /// The last incidents, oldest first.
+    /// Returns the most recent incidents, oldest first.
     pub(crate) fn recent(&self) -> Vec<Incident> {
         self.recent.lock().iter().cloned().collect()
     }
 
-    /// How often each kind happened since the node started, by name.
+    /// Returns how often each kind has occurred since the node started, by name.
     pub(crate) fn counts(&self) -> Vec<(&'static str, u64)> {
         let counts = self
             .counts
@@ -244,7 +246,7 @@ fn tell(incident: &Incident) {
         IncidentKind::DeadLettersReleased => {
             tracing::info!(%vhost, %queue, "resumed dead-lettering the messages that were kept for retry");
         }
-        // The queue's gate says these in Qpid's words.
+        // The queue's admission control logs these, in Qpid's wording.
         IncidentKind::QueueOverfull { .. } | IncidentKind::QueueUnderfull { .. } => {}
         IncidentKind::PublishesRefused { messages } => tracing::warn!(
             %vhost, %queue, messages,

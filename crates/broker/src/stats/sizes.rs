@@ -1,10 +1,11 @@
-//! Sizes of published messages, in the classes that dashboards draw.
+//! A histogram of the sizes of published messages, with the buckets that dashboards expect.
 
 use std::ops::AddAssign;
 
 use super::traffic::Tally;
 
-/// Upper bounds of the message sizes that are told apart, in bytes; the last class has none.
+/// The inclusive upper bounds of the histogram's buckets, in bytes. One more bucket holds all
+/// larger messages.
 // rabbitmq: message_size_bytes
 pub const SIZE_CLASSES: [u64; 8] = [
     100,
@@ -17,12 +18,13 @@ pub const SIZE_CLASSES: [u64; 8] = [
     100_000_000,
 ];
 
-/// Sizes of published messages.
+/// A snapshot of the message size histogram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SizeCounts {
-    /// Messages of each class of [`SIZE_CLASSES`], and larger ones.
+    /// The number of messages in each bucket of [`SIZE_CLASSES`], followed by the number of larger
+    /// ones.
     pub messages: [u64; SIZE_CLASSES.len() + 1],
-    /// Bytes of all.
+    /// The total size of the messages.
     pub bytes: u64,
 }
 
@@ -35,7 +37,7 @@ impl AddAssign for SizeCounts {
     }
 }
 
-/// Sizes of the messages that one channel published.
+/// The size histogram of the messages that one channel has published.
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
     messages: [Tally; SIZE_CLASSES.len() + 1],

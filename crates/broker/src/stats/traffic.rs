@@ -1,8 +1,9 @@
-//! What passed through queues, channels, exchanges and the node, counted by whoever did it.
+//! Message and connection counters of queues, channels and the node. Each component updates its
+//! own.
 //!
-//! Counters that live under their owner's lock are plain numbers; the others are [`Tally`]s, which
-//! have one writer at a time, so that counting on the way of a message needs no locked
-//! instruction. Readers may see a count a moment old.
+//! Counters that are protected by their owner's lock are plain integers. A channel's other counters
+//! are `SingleWriterCounter`s, so that counting on the message path needs no locked instruction.
+//! Readers may see slightly stale values.
 
 use std::ops::AddAssign;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -19,13 +20,13 @@ use super::deaths::{DeathCounts, DeathStrategy, Deaths};
 use super::exchange::ExchangeTable;
 use super::sizes::{SizeCounts, Sizes};
 
-/// A counter with one writer at a time: its owner's task, or whoever holds its owner's lock.
+/// A counter that has one writer at a time: its owner's task, or the holder of its owner's lock.
 #[derive(Debug, Default)]
 pub(crate) struct Tally(AtomicU64);
 
 impl Tally {
     pub(crate) fn add(&self, count: u64) {
-        // Not a fetch_add: nobody else writes.
+        // There is no concurrent writer, so a `fetch_add` is not needed.
         self.0.store(
             self.0.load(Ordering::Relaxed).wrapping_add(count),
             Ordering::Relaxed,
@@ -37,12 +38,12 @@ impl Tally {
     }
 }
 
-/// What a channel did, or all channels of a vhost, or of the node.
+/// The message counts of a channel, or of all channels of a vhost or the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrafficCounts {
     /// Messages published.
     pub publish: u64,
-    /// Those among them whose publishers want them confirmed.
+    /// Messages published in confirm mode.
     pub to_confirm: u64,
     /// Messages confirmed.
     pub confirm: u64,
@@ -50,19 +51,19 @@ pub struct TrafficCounts {
     pub return_unroutable: u64,
     /// Unroutable messages dropped.
     pub drop_unroutable: u64,
-    /// Messages delivered to consumers that acknowledge.
+    /// Messages delivered to consumers with manual acknowledgement.
     pub deliver: u64,
-    /// Messages delivered to consumers that do not.
+    /// Messages delivered to consumers with automatic acknowledgement.
     pub deliver_no_ack: u64,
-    /// Messages got with acknowledgement.
+    /// Messages fetched by `basic.get` with manual acknowledgement.
     pub get: u64,
-    /// Messages got without.
+    /// Messages fetched by `basic.get` with automatic acknowledgement.
     pub get_no_ack: u64,
-    /// Times that there was nothing to get.
+    /// `basic.get` requests that found no message.
     pub get_empty: u64,
     /// Acknowledgements.
     pub ack: u64,
-    /// Messages among those delivered and got that were handed out before.
+    /// Delivered or fetched messages that were redeliveries.
     pub redeliver: u64,
 }
 
@@ -83,24 +84,24 @@ impl AddAssign for TrafficCounts {
     }
 }
 
-/// What a queue did. Under the queue's lock.
+/// The message counts of a queue. Protected by the queue's lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueTraffic {
-    /// Messages that came in.
+    /// Messages enqueued.
     pub publish: u64,
-    /// Messages delivered to consumers that acknowledge.
+    /// Messages delivered to consumers with manual acknowledgement.
     pub deliver: u64,
-    /// Messages delivered to consumers that do not.
+    /// Messages delivered to consumers with automatic acknowledgement.
     pub deliver_no_ack: u64,
-    /// Messages got with acknowledgement.
+    /// Messages fetched by `basic.get` with manual acknowledgement.
     pub get: u64,
-    /// Messages got without.
+    /// Messages fetched by `basic.get` with automatic acknowledgement.
     pub get_no_ack: u64,
-    /// Times that there was nothing to get.
+    /// `basic.get` requests that found no message.
     pub get_empty: u64,
     /// Messages acknowledged.
     pub ack: u64,
-    /// Messages among those delivered and got that were handed out before.
+    /// Delivered or fetched messages that were redeliveries.
     pub redeliver: u64,
 }
 
@@ -151,7 +152,7 @@ impl QueueTraffic {
     }
 }
 
-/// The part of a channel's counts that its own task keeps.
+/// The counters that a channel's own task updates.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelTraffic {
     pub(crate) publish: Tally,
@@ -161,7 +162,8 @@ pub(crate) struct ChannelTraffic {
     pub(crate) sent: Mutex<Sent>,
 }
 
-/// What a channel's owner has set on it, for listings.
+/// A channel's modes, prefetch count and open transaction size. Its task stores them here so that
+/// listings can read them.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelFacts {
     pub(crate) confirm: AtomicBool,
@@ -174,7 +176,7 @@ pub(crate) struct ChannelFacts {
 /// The final counts of a channel.
 pub(crate) struct ClosedChannel<'a> {
     pub(crate) vhost: &'a VhostName,
-    /// Read under the lock under which the sums of a deleted vhost are moved.
+    /// Must be read under the lock that is held while a deleted vhost's totals are moved.
     pub(crate) is_vhost_deleted: &'a AtomicBool,
     /// Whether the channel was opened within the process, and so is not counted as churn.
     pub(crate) is_internal: bool,
@@ -183,7 +185,7 @@ pub(crate) struct ClosedChannel<'a> {
     pub(crate) sent: Vec<SentView>,
 }
 
-/// What came and went since the node started.
+/// Counts of connections, channels and queues created and closed or deleted since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChurnCounts {
     /// Connections opened.
@@ -194,7 +196,7 @@ pub struct ChurnCounts {
     pub channels_opened: u64,
     /// Channels closed.
     pub channels_closed: u64,
-    /// Queue declarations, of existing queues too.
+    /// Queue declarations, including those of existing queues.
     pub queues_declared: u64,
     /// Queues created.
     pub queues_created: u64,
@@ -202,7 +204,8 @@ pub struct ChurnCounts {
     pub queues_deleted: u64,
 }
 
-/// The node's own counters, and what its closed channels did.
+/// The node-wide counters, and the totals inherited from closed channels, closed connections and
+/// deleted queues.
 #[derive(Debug, Default)]
 pub(crate) struct NodeTraffic {
     connections_opened: AtomicU64,
@@ -213,25 +216,26 @@ pub(crate) struct NodeTraffic {
     queues_created: AtomicU64,
     queues_deleted: AtomicU64,
     pub(crate) exchanges: ExchangeTable,
-    /// Of channels that are closed, by vhost. Bounded by the vhosts that exist.
+    /// The totals of closed channels, by vhost. Bounded by the vhosts that exist.
     closed: DashMap<VhostName, TrafficCounts>,
-    /// Of channels whose vhost is gone. Locked while a row of `closed` is made or removed.
+    /// The totals of closed channels whose vhost was deleted. Locked while an entry of
+    /// `closed_by_vhost` is inserted or removed.
     of_deleted_vhosts: Mutex<TrafficCounts>,
-    /// A number for each vhost that was created since the start. Bounded by the vhosts that exist.
+    /// A generation number for each vhost created since startup. Bounded by the vhosts that exist.
     pub(crate) generations: DashMap<VhostName, u64>,
     vhosts_created: AtomicU64,
-    /// Of channels that are closed.
+    /// The message sizes of closed channels.
     sizes: Mutex<SizeCounts>,
-    /// Of queues that are deleted: classic, quorum.
+    /// The totals of deleted queues, indexed by type: classic, quorum.
     deleted_queues: [Mutex<QueueTraffic>; 2],
     deaths: [Deaths; 2],
-    /// Of connections that are closed.
+    /// The socket traffic of closed connections.
     octets: OctetCounts,
-    /// Logins of clients, let in and refused.
+    /// The numbers of successful and of failed client logins.
     logins: (AtomicU64, AtomicU64),
 }
 
-/// Octets and reads or writes, both ways.
+/// Counters of socket traffic in both directions.
 #[derive(Debug, Default)]
 struct OctetCounts {
     received: AtomicU64,
@@ -240,16 +244,16 @@ struct OctetCounts {
     writes: AtomicU64,
 }
 
-/// What went over connections.
+/// The socket traffic of connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Octets {
-    /// Octets read.
+    /// Bytes read.
     pub received: u64,
-    /// Reads.
+    /// The number of reads.
     pub reads: u64,
-    /// Octets written.
+    /// Bytes written.
     pub sent: u64,
-    /// Writes.
+    /// The number of writes.
     pub writes: u64,
 }
 
@@ -269,7 +273,7 @@ impl NodeTraffic {
         count(&self.connections_opened);
     }
 
-    /// A connection has ended: its octets stay in the sums.
+    /// Counts a closed connection, and keeps its socket traffic in the totals.
     pub(crate) fn connection_closed(&self, octets: Octets) {
         count(&self.connections_closed);
 
@@ -280,7 +284,7 @@ impl NodeTraffic {
         add(&self.octets.writes, octets.writes);
     }
 
-    /// What went over connections that are closed.
+    /// Returns the socket traffic of closed connections.
     pub(crate) fn octets(&self) -> Octets {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Octets {
@@ -296,7 +300,7 @@ impl NodeTraffic {
         count(if let_in { succeeded } else { failed });
     }
 
-    /// Logins that were let in, and those that were refused.
+    /// Returns the numbers of successful and of failed logins.
     pub(crate) fn logins(&self) -> (u64, u64) {
         let (succeeded, failed) = &self.logins;
         (
@@ -309,7 +313,7 @@ impl NodeTraffic {
         count(&self.channels_opened);
     }
 
-    /// A channel has ended: what it did stays in the sums.
+    /// Counts a closed channel, and keeps its counts in the totals.
     pub(crate) fn channel_closed(&self, channel: ClosedChannel<'_>) {
         if !channel.is_internal {
             count(&self.channels_closed);
@@ -326,7 +330,8 @@ impl NodeTraffic {
         }
     }
 
-    /// A vhost has ended, and its sessions are marked: what it did stays in the sums of the node only.
+    /// Moves a deleted vhost's counts to the node-wide totals. The vhost's sessions must already be
+    /// marked with `is_vhost_deleted`.
     pub(crate) fn vhost_deleted(&self, vhost: &VhostName) {
         self.generations.remove(vhost);
         self.exchanges.forget_where(|of, _| of == vhost);
@@ -336,22 +341,22 @@ impl NodeTraffic {
         }
     }
 
-    /// A queue has ended: what it did stays in the sums.
+    /// Keeps a deleted queue's counts in the totals.
     pub(crate) fn queue_deleted(&self, kind: QueueKind, traffic: QueueTraffic) {
         *self.deleted_queues[of_kind(kind)].lock() += traffic;
     }
 
-    /// What deleted queues of a type did.
+    /// Returns the totals of the deleted queues of a type.
     pub(crate) fn of_deleted_queues(&self, kind: QueueKind) -> QueueTraffic {
         *self.deleted_queues[of_kind(kind)].lock()
     }
 
-    /// A message died.
+    /// Counts a message that was dead-lettered or dropped.
     pub(crate) fn died(&self, kind: QueueKind, reason: DeathReason, strategy: DeathStrategy) {
         self.deaths[of_kind(kind)].died(reason, strategy);
     }
 
-    /// All targets of a dead letter have it.
+    /// Counts a dead letter that all of its target queues have confirmed.
     pub(crate) fn dead_letter_confirmed(&self, kind: QueueKind) {
         self.deaths[of_kind(kind)].confirmed();
     }
@@ -360,12 +365,12 @@ impl NodeTraffic {
         self.deaths[of_kind(kind)].counts()
     }
 
-    /// Sizes of what channels that are closed published.
+    /// Returns the sizes of the messages that closed channels published.
     pub(crate) fn sizes(&self) -> SizeCounts {
         *self.sizes.lock()
     }
 
-    /// Notes what the metadata says came or went.
+    /// Updates the counters for a queue, exchange or vhost that was declared or deleted.
     pub(crate) fn on_event(&self, event: &MetadataEvent) {
         match event {
             MetadataEvent::QueueDeclared { created, .. } => {
@@ -402,7 +407,8 @@ impl NodeTraffic {
         }
     }
 
-    /// What channels that are closed did, by vhost that exists, and in vhosts that do not.
+    /// Returns the totals of closed channels: for each existing vhost, and for all deleted vhosts
+    /// together.
     pub(crate) fn closed(&self) -> (Vec<(VhostName, TrafficCounts)>, TrafficCounts) {
         let by_vhost = self
             .closed
