@@ -1,4 +1,9 @@
-//! The broker as its users hold it: opened once, changed through one door, asked by anyone.
+//! [`Broker`], the public handle of a running node.
+//!
+//! [`Broker::open`] recovers the data directory and starts the background tasks, and
+//! [`Broker::shutdown`] stops the storage. In between, clients connect through
+//! [`Broker::open_session`], and metadata changes go through [`Broker::apply`]. The `admin` module
+//! adds the methods for operators.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -28,25 +33,26 @@ use crate::session::Session;
 use crate::session::node::{Node, WeakNode};
 use crate::stats::counters::MessageCounts;
 
-/// How often ends of messages are written that found no publish to ride along with.
+/// The length of a tick. Each tick writes the message removals that no publish batch has carried.
 const SETTLE_TICK: Duration = Duration::from_millis(10);
-/// Ticks between two looks at the disk.
+/// The number of ticks between two checks of the free disk space.
 const LOOK_TICKS: u32 = 10;
 
-/// Ticks of a second.
+/// The number of ticks in a second.
 const SECOND_TICKS: u32 = 100;
 
-/// Ticks between two looks at what other nodes have to do with this one.
+/// The number of ticks between two runs of the periodic work for other nodes.
 const LINKS_TICKS: u32 = 5;
 
-/// Ticks without anything to write, a second, after which ticks are as long as those of the links. The first
-/// end of a message waits that much longer for the log then; no client waits for it.
+/// After this many ticks (one second) with nothing to write, the task wakes only every
+/// [`LINKS_TICKS`] ticks. The next message removal then reaches the log that much later, but no
+/// client waits for it.
 const STILL_TICKS: u32 = 100;
 
-/// How soon a node that starts asks again for a majority of its cluster.
+/// How long a starting node waits before it tries again to reach a majority of its cluster.
 const MAJORITY_LOOK: Duration = Duration::from_millis(500);
 
-/// This node's number in a cluster of one.
+/// The node id used in single-member groups.
 const NODE: NodeId = NodeId(1);
 
 /// A running node. Cheap to clone.
@@ -58,35 +64,36 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Opens the data directory, restores what is in it and begins to serve. Must be called
-    /// within a tokio runtime.
+    /// Opens the data directory, recovers its contents and starts serving. Must be called within a
+    /// Tokio runtime.
     ///
     /// # Errors
-    /// The directory cannot be made, is in use by another broker, or does not read back.
+    /// The directory cannot be created, is in use by another broker, or cannot be read back.
     pub async fn open(options: BrokerOptions) -> Result<Self, OpenError> {
         Self::open_observed(options, &Startup::default()).await
     }
 
-    /// As [`Broker::open`]; meanwhile `startup` describes what the node is waiting for.
+    /// Like [`Broker::open`], and reports through `startup` what the node is waiting for.
     ///
     /// # Errors
-    /// As [`Broker::open`].
+    /// The same as for [`Broker::open`].
     pub async fn open_observed(
         options: BrokerOptions,
         startup: &Startup,
     ) -> Result<Self, OpenError> {
         let broker = Self::open_without_timers(options).await?;
         startup.recovered(&broker.node);
-        // What does not outlive a restart goes by a logged change, so that later changes meet the
-        // same state when they are replayed.
+        // Transient state is deleted by a logged change, so that a replay applies later changes to
+        // the same state.
         tokio::select! {
             () = broker.drop_transient() => {}
-            // A failed member would wait for a majority for ever.
+            // A failed member would wait for a majority forever.
             why = broker.failed() => return Err(OpenError::Failed(why)),
         }
         let node = &broker.node;
         if let Some(replication) = &node.replication {
-            // Before the first confirm, so that no other history can replace this one afterwards.
+            // This must happen before the first confirm, so that the log of another cluster can
+            // never replace this one afterwards.
             replication.agree_on_cluster_id().await;
             replication.await_groups().await;
             replication.has_started();
@@ -101,14 +108,15 @@ impl Broker {
         Ok(broker)
     }
 
-    /// Recovers and starts the storage, but nothing that would expire or move a message.
+    /// Recovers and starts the storage, but starts no task that would expire or move a message.
     pub(crate) async fn open_without_timers(options: BrokerOptions) -> Result<Self, OpenError> {
         let opening = tokio::task::spawn_blocking(move || Self::open_blocking(options));
         let opened = opening.await;
         opened.map_err(|error| OpenError::Thread(std::io::Error::other(error)))?
     }
 
-    /// In a cluster this waits for a majority: before, the node does not know what it serves.
+    /// Deletes the transient state of the previous run. In a cluster this waits for a majority,
+    /// because until then the node's metadata may be out of date.
     async fn drop_transient(&self) {
         let node = self.node.replication.as_ref().map(|own| own.core_node());
         let is_clean = || {
@@ -119,7 +127,8 @@ impl Broker {
                 .all(|queue| queue.durable)
         };
         if node.is_none() && is_clean() {
-            // Nothing is written, so that a node with a full disk serves those who make room on it.
+            // Skip the write, so that a node with a full disk can start and serve the consumers
+            // that free space on it.
             return;
         }
         loop {
@@ -149,7 +158,7 @@ impl Broker {
                 node.fail(why);
             }
         };
-        // Confirms and deliveries leave from the thread that commits.
+        // The commit thread sends confirms and deliveries itself.
         let run_turn: RunTurn = |work| outbox::turn(work);
         let commits = CommitShards::start(options.commit_threads, run_turn, on_stop)
             .map_err(OpenError::Thread)?;
@@ -206,7 +215,8 @@ impl Broker {
         &self.node
     }
 
-    /// The one door for change: proposes, and answers when the change is durable and applied.
+    /// Proposes a metadata change and returns when it is durable and applied. This is the only way
+    /// to change the metadata from outside the crate.
     ///
     /// # Errors
     /// The rules refuse the change, or the node has failed.
@@ -214,7 +224,8 @@ impl Broker {
         self.node.apply(change).await
     }
 
-    /// As [`Broker::apply`], for a change that `author` asked for. A new exchange records its author.
+    /// Like [`Broker::apply`], for a change requested by `author`. A new exchange records its
+    /// author.
     ///
     /// # Errors
     /// The rules refuse the change, or the node has failed.
@@ -226,16 +237,16 @@ impl Broker {
         self.node.apply_as(change, author).await
     }
 
-    /// The metadata, behind a short read lock: never to be held across an await.
+    /// Returns the metadata under a read lock. Hold it briefly, and never across an await.
     pub fn metadata(&self) -> impl Deref<Target = Metadata> + '_ {
         self.node.metadata.read()
     }
 
-    /// Opens a session for a client that has authenticated.
+    /// Opens a session for an authenticated client.
     ///
     /// # Errors
-    /// The vhost is missing or closed to the user, a limit of connections is reached, or memory is
-    /// exhausted.
+    /// The vhost does not exist or the user has no access to it, a connection limit is reached, or
+    /// memory is exhausted.
     pub fn open_session(&self, options: SessionOptions) -> Result<Session, Refusal> {
         if let Some(limit_bytes) = self.node.flow.memory.exhausted() {
             return Err(Refusal::MemoryExhausted { limit_bytes });
@@ -262,18 +273,19 @@ impl Broker {
         Ok(Session::new(self.node.clone(), shared))
     }
 
-    /// Asks every connection to close, with this reason.
+    /// Asks every connection to close with this reason.
     pub fn close_connections(&self, refusal: Refusal) {
         self.node.close_sessions(refusal, |_| true);
     }
 
-    /// Returns when the node's storage has failed, with the reason. The node takes no work then.
+    /// Waits until the node's storage fails, and returns the reason. A failed node accepts no more
+    /// work.
     pub async fn failed(&self) -> String {
         self.node.failure.failed().await
     }
 
-    /// Asks for all messages of a queue but the first `keep_bytes` of them to leave memory. Returns
-    /// at once; false when the queue is gone.
+    /// Requests that a queue's messages be paged out, except for the first `keep_bytes` of them.
+    /// Does not wait for the paging. Returns false if the queue does not exist.
     pub fn page_out(&self, queue: broker_core::metadata::QueueId, keep_bytes: u64) -> bool {
         let queue = self.node.queue(queue);
         queue
@@ -281,12 +293,12 @@ impl Broker {
             .is_some()
     }
 
-    /// Messages by what became of them.
+    /// Returns the node's message counters, by outcome.
     pub fn message_counts(&self) -> MessageCounts {
         self.node.stats.counters.counts()
     }
 
-    /// No client gets anything more, since all connections are about to be closed.
+    /// Stops deliveries to all clients. Call this before closing all connections.
     pub fn silence(&self) {
         let node = self.node();
         let sessions: Vec<_> = node
@@ -299,14 +311,15 @@ impl Broker {
         }
     }
 
-    /// Writes what waits and stops the storage. Connections must be closed before.
+    /// Flushes pending writes and stops the storage. Close all connections first.
     ///
     /// # Errors
     /// The last write or sync failed.
     pub async fn shutdown(&self) -> Result<(), OpenError> {
         if let Some(replication) = &self.node.replication {
             replication.hand_over().await;
-            // What was acknowledged last would come again. A task that broke off has been reported.
+            // Wait for the pending removals to commit, or the messages acknowledged last would be
+            // redelivered. A panic in this task has already been reported.
             let node = self.node.clone();
             let commit =
                 move || (1..=node.group_count).for_each(|group| node.groups.await_ends(group));
@@ -331,7 +344,7 @@ impl Broker {
         }
     }
 
-    /// Deletes a queue whatever is in it.
+    /// Deletes a queue unconditionally.
     ///
     /// # Errors
     /// The node has failed.
@@ -344,11 +357,11 @@ impl Broker {
             .await
     }
 
-    /// How long a connection of this user to this vhost must wait until it is opened, so that no
-    /// more are opened in a second than the limits allow.
+    /// Returns how long a new connection of this user to this vhost must be delayed to stay within
+    /// their connection rate limits.
     ///
     /// # Errors
-    /// It would wait for longer than clients do.
+    /// The delay would be longer than clients wait.
     pub fn connection_delay(
         &self,
         user: &UserName,
@@ -364,12 +377,13 @@ impl Broker {
     }
 }
 
-/// Writes what found no ride, for as long as the node lives.
+/// Runs periodic work, such as flushing acks that no publish batch has carried, until the node is
+/// dropped.
 async fn tick(node: WeakNode) {
     let mut turn: u32 = 0;
     let mut still: u32 = 0;
     loop {
-        // A node with nothing to write wakes up for its links only.
+        // A node with nothing to write wakes only as often as its links need.
         let sleeps_long = still >= STILL_TICKS && turn.is_multiple_of(LINKS_TICKS);
         let ticks = if sleeps_long { LINKS_TICKS } else { 1 };
         tokio::time::sleep(SETTLE_TICK * ticks).await;

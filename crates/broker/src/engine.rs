@@ -3,6 +3,17 @@
 //!
 //! [`Engine`] is a complete standalone node. In a cluster it reaches the other nodes only through
 //! [`ClusterHooks`].
+//!
+//! A publish passes through these modules:
+//!
+//! 1. `route` resolves it to live queues. It stages the message with the replica group of each
+//!    durable queue, and adds it to a `transient` batch for the others.
+//! 2. `apply` enqueues the message when its group has committed the batch.
+//! 3. `complete` reports the outcome to whoever waits for it, usually as a publisher confirm.
+//!
+//! A metadata change passes through `propose`, `metadata_machine` and `metadata_events`. A queue
+//! never calls the engine. It records follow-up work, which `deferred` runs after the queue's lock
+//! is released.
 
 pub(crate) mod apply;
 pub(crate) mod backup_source;
@@ -65,7 +76,7 @@ use crate::resources::disk_space::DiskSpace;
 
 /// The settings of an [`Engine`].
 pub(crate) struct EngineOptions {
-    /// What the node is called in traces.
+    /// The node's name, as shown in firehose messages.
     pub(crate) name: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) group_count: u32,
@@ -74,11 +85,11 @@ pub(crate) struct EngineOptions {
     pub(crate) levers: Levers,
 }
 
-/// The queues of a node with the metadata that describe them.
+/// The queues of a node and the metadata that describes them.
 ///
 /// It dereferences to its [`QueueContext`], so the shared services can be used directly.
 pub(crate) struct Engine {
-    /// First, so that the storage has stopped before the rest is dropped.
+    /// Declared first, so that the storage has stopped before the other fields are dropped.
     context: Arc<QueueContext>,
     pub(crate) metadata: MetadataStore,
     /// The number of groups for quorum queues.
@@ -95,7 +106,8 @@ pub(crate) struct Engine {
     pub(crate) ages: Ages,
     pub(crate) leftovers: Leftovers,
     pub(crate) weak_engine: Weak<Self>,
-    /// Queues with lower numbers were heard of on this node; they are there or were deleted.
+    /// This node has applied the declaration of every queue with a lower id. Such a queue is either
+    /// live or deleted.
     queues_heard_of: AtomicU64,
     ids: AtomicU64,
     number: NodeId,
@@ -124,7 +136,7 @@ impl Engine {
             .unzip();
         let flow = Flow::new(options.flow, options.levers);
         let firehose = Firehose::new(options.name);
-        // Numbers are unique in the cluster: the upper bits are the node's.
+        // The upper bits hold the node id, which makes ids unique in the cluster.
         let first_id = number.unwrap_or(0) << 48 | 1;
         Arc::new_cyclic(|weak_engine| Self {
             context: QueueContext::new(storage, options.data_dir, flow, firehose, peers),
@@ -149,27 +161,27 @@ impl Engine {
         })
     }
 
-    /// The way to the other nodes; `None` on a standalone node.
+    /// Returns the interface to the other nodes, or `None` on a standalone node.
     #[inline]
     fn cluster(&self) -> Option<Arc<dyn ClusterHooks>> {
         self.hooks.as_ref()?.upgrade()
     }
 
-    /// This node's number for the rules; 0 on a standalone node.
+    /// Returns this node's id as `broker-core` uses it. It is 0 on a standalone node.
     pub(crate) fn core_node(&self) -> NodeId {
         self.number
     }
 
-    /// Whether the group with this number has members on other nodes.
+    /// Returns whether this group has members on other nodes.
     pub(crate) fn replicates(&self, group: u32) -> bool {
         self.is_clustered() && group != LOCAL_LANE
     }
 
-    /// A number that was not given out since the node started.
+    /// Returns an id that has not been used since the node started.
     pub(crate) fn next_id(&self) -> u64 {
         self.ids.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// A deletion under way.
+/// Receives the result of a queue deletion that has been proposed.
 pub(crate) type Deletion = tokio::sync::oneshot::Receiver<Answered>;

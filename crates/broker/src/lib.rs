@@ -1,12 +1,41 @@
-//! A running node, driven through `Session` and `Channel`; no socket needed.
+//! A running broker node, driven by function calls instead of sockets.
 //!
-//! Owns the machines of `broker-core` and carries out what they decide: durability, delivery,
-//! timers, metadata, events. Must not know frames, HTTP, YAML or password hashes: what leaves goes
-//! through the `Outbox` trait, what is configured comes in as values.
+//! This crate owns the state machines of `broker-core` and executes their decisions: durability,
+//! delivery, timers, metadata changes and events. It does not handle frames, HTTP, YAML or password
+//! hashes. Output for clients goes through the [`Outbox`] trait, and configuration arrives as typed
+//! values.
 //!
-//! Each top-level module uses only those after it: `admin`, `broker`, `lifecycle`, `options`,
-//! `session`, `replication`, `engine`, `queue`, `log`, `client`, `metadata`, `resources`, `stats`,
-//! `format`, `base`. `integration-tests/tidy` enforces that order.
+//! [`Broker::open`] starts a node, [`Broker::open_session`] creates a [`Session`] for each client
+//! connection, and [`Session::open_channel`] creates a [`Channel`]. The [`admin`] module serves the
+//! management API. A *turn* is the processing of one socket read: a channel collects the publishes
+//! and acks of a turn and executes them together in [`Channel::end_turn`].
+//!
+//! # Layers
+//!
+//! Each top-level module uses only those below it. `integration-tests/tidy` enforces this order.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `admin` | Statistics and operations for operators |
+//! | `broker` | The public handle: open, change metadata, shut down |
+//! | `lifecycle` | Recovery, flushing, and offline work on a data directory |
+//! | `options` | The configuration of a node |
+//! | `session` | Client connections and channels |
+//! | `replication` | Everything that only a cluster member does |
+//! | `engine` | Work that spans queues, such as routing and applying committed batches |
+//! | `queue` | One live queue |
+//! | `log` | Staging of commands for replica groups |
+//! | `client` | Connection and channel state that queues share |
+//! | `metadata` | The metadata store |
+//! | `resources` | Memory, disk space and alarms |
+//! | `stats` | Counters and events |
+//! | `format` | Encodings of batches, messages and checkpoints |
+//! | `base` | Clock, errors, limits and other utilities |
+//!
+//! The state of a node is layered in the same way. `QueueContext` has the services that queues
+//! share. `Engine` adds the metadata and dereferences to `QueueContext`. `Replication` adds the
+//! cluster and dereferences to `Engine`. `Node` pairs an `Engine` with an optional `Replication`,
+//! and also dereferences to `Engine`.
 
 pub mod admin;
 mod base;

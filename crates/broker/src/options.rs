@@ -1,4 +1,4 @@
-//! What the shell tells the node when it opens.
+//! The configuration that a node is opened with.
 
 use std::path::PathBuf;
 
@@ -9,31 +9,32 @@ use crate::client::flow::FlowOptions;
 use crate::engine::EngineOptions;
 use crate::replication::ClusterOptions;
 
-/// How a node runs. Sizes in bytes.
+/// The configuration of a node. Sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct BrokerOptions {
-    /// What the node is called in traces.
+    /// The node's name, as shown in firehose messages.
     pub name: String,
-    /// Where everything durable lies.
+    /// The directory for all durable data.
     pub data_dir: PathBuf,
-    /// Sizes of the journal and the segments.
+    /// The sizes of the journal and the segments.
     pub storage: storage::Options,
-    /// Replica groups that the quorum queues of a cluster are spread over; at least 1. May grow between starts.
+    /// The number of replica groups that a cluster's quorum queues are spread over. It must be at
+    /// least 1, and may be increased between starts.
     pub groups: u32,
-    /// Threads that apply committed entries; at least 1.
+    /// The number of threads that apply committed entries; at least 1.
     pub commit_threads: usize,
-    /// What queues go by when neither argument nor policy says anything.
+    /// The queue settings that apply when neither an argument nor a policy sets them.
     pub defaults: Defaults,
-    /// How publishers are held.
+    /// The limits and timeouts for blocking publishers.
     pub flow: FlowOptions,
-    /// Which levers hold which clients, until `Broker::set_levers`.
+    /// The initial policy for which flow signals each client gets. It can be replaced at run time.
     pub levers: Levers,
-    /// The cluster that the node is part of, if any.
+    /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterOptions>,
 }
 
 impl BrokerOptions {
-    /// The defaults of a node whose data lies in this directory.
+    /// Returns the default options for a node with this data directory.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             name: "sluicemq@localhost".to_owned(),

@@ -1,4 +1,9 @@
-//! One client's standing: user, vhost, limits, its outbox and what it owns.
+//! The broker's side of a client connection.
+//!
+//! A [`Session`] has the connection's user, vhost, limits and outbox, and owns its channels and
+//! exclusive queues. It also tells the protocol layer when to stop reading the socket. [`Channel`]
+//! implements the AMQP methods, and [`Node`] hides from both whether the broker is standalone or
+//! clustered.
 
 mod access;
 pub(crate) mod channel;
@@ -25,10 +30,11 @@ use crate::client::channel_state::Holder;
 use crate::client::connection_state::{SessionOptions, SessionShared};
 use crate::client::signals::Signal;
 
-/// Longest wait of an answer for what was published before it.
+/// The longest time that a reply waits for the connection's earlier publishes.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A client's session. Its owner must call [`Session::close`] when the connection ends.
+/// The session of one client connection. Its owner must call [`Session::close`] when the connection
+/// ends.
 pub struct Session {
     node: Node,
     shared: Arc<SessionShared>,
@@ -39,12 +45,12 @@ impl Session {
         Self { node, shared }
     }
 
-    /// Number of the connection, unique while the node runs.
+    /// Returns the connection's id, which is unique while the node runs.
     pub fn id(&self) -> ConnectionId {
         self.shared.id
     }
 
-    /// User, vhost and address of the client, for the log.
+    /// Returns the client's user, vhost and address, for logging.
     pub fn who(&self) -> (&UserName, &VhostName, SocketAddr) {
         let SessionOptions {
             user, vhost, peer, ..
@@ -52,7 +58,7 @@ impl Session {
         (user, vhost, *peer)
     }
 
-    /// So many octets came in one read.
+    /// Counts one socket read of this many bytes.
     pub fn received(&self, octets: usize) {
         let (sum, reads) = &self.shared.received;
         sum.fetch_add(octets as u64, Ordering::Relaxed);
@@ -62,7 +68,7 @@ impl Session {
     /// Opens a channel.
     ///
     /// # Errors
-    /// The user's limit of channels.
+    /// A channel limit of the user or the vhost is reached.
     pub fn open_channel(&self, number: u16) -> Result<Channel, Refusal> {
         self.node.check_channel_limit(&self.shared)?;
         let id = HolderId(self.node.next_id());
@@ -79,7 +85,7 @@ impl Session {
         Ok(Channel::new(self.node.clone(), holder))
     }
 
-    /// Whether the user may still use the vhost.
+    /// Checks that the user still has access to the vhost.
     ///
     /// # Errors
     /// `VhostAccessRefused`.
@@ -88,34 +94,36 @@ impl Session {
         self.node.metadata.read().check_vhost_access(user, vhost)
     }
 
-    /// The writer tells that the outbox fell under half of its mark.
+    /// Resumes the consumers that wait for outbox space. The writer calls this when the outbox
+    /// falls below half of its high-water mark.
     pub fn drained(&self) {
         self.node.resume_waiting(&self.shared);
     }
 
-    /// Returns when everything published before is in its queues, so that an answer stands for it. Nobody
-    /// waits for long: a queue may be without its majority.
+    /// Waits until the connection's earlier publishes are in their queues, so that the next reply
+    /// implies that they are. The wait has a timeout, because a queue may have lost its majority.
     pub async fn settled(&self) {
         if self.shared.has_in_flight() {
-            // Whoever needs more than the order of an answer waits by itself.
+            // A timeout only affects the order of the reply. Callers that need a stronger guarantee
+            // wait for it themselves.
             let _ = tokio::time::timeout(SETTLED_WITHIN, self.shared.all_landed()).await;
         }
         self.node.letters.all_landed().await;
     }
 
-    /// No channel gets anything more, since all of them end: what one gives back must not go to another that ends
-    /// behind it.
+    /// Stops deliveries to all channels before they are closed. Otherwise a message requeued by one
+    /// channel could be delivered to another that closes next.
     pub fn silence(&self) {
         self.node.silence(&self.shared);
     }
 
-    /// The next thing the broker wants of this connection. Cancelling the wait loses nothing.
+    /// Waits for the broker's next request to this connection. Cancel safe.
     pub async fn signal(&self) -> Signal {
         self.shared.signals.next().await
     }
 
-    /// Whether calls that were read by now must wait for [`Session::caught_up`]: the node may have missed changes of
-    /// its cluster.
+    /// Returns whether the methods read so far must wait for [`Session::caught_up`], because the
+    /// node may have missed metadata changes of its cluster.
     pub fn is_catching_up(&self) -> bool {
         self.node.is_catching_up()
     }
@@ -125,18 +133,19 @@ impl Session {
         self.node.caught_up().await;
     }
 
-    /// Whether the socket of a publisher must not be read now.
+    /// Returns whether too many bytes are waiting to be stored. Publishers' sockets must not be
+    /// read while this is true.
     pub fn must_wait(&self) -> bool {
         self.node.pressure.is_high()
     }
 
-    /// Returns when the socket may be read again.
+    /// Waits until the write backlog has shrunk enough for the socket to be read again.
     pub async fn room(&self) {
         self.node.pressure.eased().await;
     }
 
-    /// Bodies of so many bytes are announced by this connection, all in all; `before` were at the
-    /// last call. Charged before they arrive.
+    /// Changes the memory charged to this connection for announced bodies from `before` to `after`
+    /// bytes. Both are totals, and include bytes that have not arrived yet.
     pub fn announce(&self, before: u64, after: u64) {
         let ingest = &self.shared.memory.ingest;
         ingest.add(after.saturating_sub(before));
@@ -148,38 +157,38 @@ impl Session {
         IncomingBodies::new(self.node.clone(), self.shared.clone())
     }
 
-    /// Whether the client takes messages as well, or did.
+    /// Returns whether the client consumes messages or has done so.
     pub fn consumes(&self) -> bool {
         self.shared.flow.consumes()
     }
 
-    /// Whether a body that is being received must wait for memory.
+    /// Returns whether a body that is being received must wait for memory.
     pub fn lacks_memory(&self) -> bool {
         let pool = self.node.flow.memory.pool();
         pool.meter.threshold() == Threshold::Full && !self.shared.flow.consumes()
     }
 
-    /// How long nothing more must be heard of the client, since it, or others of its user or vhost,
-    /// published as much as a limit of them allows.
+    /// Returns how long the socket must not be read because a publish rate limit of the user or the
+    /// vhost is used up, by this connection or by others.
     #[inline]
     pub fn pause(&self) -> Option<Duration> {
         self.shared.pause().map(|(left, _)| left)
     }
 
-    /// Whether the socket must not be read, since channels of it wait and nothing that the client
-    /// may say frees memory.
+    /// Returns whether flow control forbids reading the socket: the connection is blocked, and the
+    /// client is not a consumer whose acks could free memory.
     pub fn is_held(&self) -> bool {
         self.shared.flow.must_not_be_read()
     }
 
-    /// Returns when the socket may be read again.
+    /// Waits until flow control allows the socket to be read again.
     pub async fn released(&self) {
         self.shared.flow.may_be_read().await;
     }
 
-    /// Ends the session: what its channels hold goes back, exclusive queues are deleted. Done
-    /// when it returns; a second call finds nothing to do. A close that the client is to hear of
-    /// must be in the outbox before.
+    /// Ends the session: requeues the unacked deliveries of its channels and deletes its exclusive
+    /// queues. Both are complete when this returns, and a second call does nothing. A close frame
+    /// for the client must be in the outbox before this is called.
     pub async fn close(&self) {
         self.shared.ending.store(true, Ordering::Release);
         self.silence();

@@ -1,8 +1,12 @@
-//! Applies committed batches to the queues that this node leads, in log order.
+//! Applies committed batches, in log order, to the queues that this node leads.
 //!
-//! The same code runs for a publish on this node and for one that another member proposed; only the
-//! origins differ. Ends of messages in a batch were carried out when they were staged, so a leader
-//! only notes them here.
+//! [`QueueGroupMachine`] receives each committed entry and calls [`Engine::apply_batch`]. A
+//! message's *ordinal* is its position among the publishes of its batch. The ordinal and the
+//! batch's log index form the message's entry id.
+//!
+//! The same code runs for publishes on this node and for those that another member proposed. Only
+//! the completions differ. The message removals in a batch took effect when they were staged, so
+//! the leader only records that they are committed.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicU32;
@@ -25,27 +29,28 @@ use crate::format::placements::Placements;
 use crate::log::completion::{self, Origin};
 use crate::queue::{After, Arrivals, Queue};
 
-/// Messages of the batch that follow each other into the same queues, with the same meta.
+/// Consecutive messages of a batch that have the same target queues and the same `EntryMeta`.
 struct Published {
     ordinals: Range<usize>,
     meta: EntryMeta,
 }
 
-/// What the messages of a batch are.
+/// The parsed contents of a committed batch.
 struct Contents<'a> {
     placements: Placements<'a, Published>,
-    /// By ordinal.
+    /// The location of each message in the batch, indexed by ordinal.
     blobs: Vec<BlobPlace>,
-    /// Bytes of all messages.
+    /// The total size of the messages.
     bytes: usize,
-    /// Messages that go to several queues.
+    /// The offset and a reference count for each message that goes to several queues.
     shared: Vec<(u32, AtomicU32)>,
-    /// Up to which log index messages of queues may be handed out.
+    /// Delivery watermarks: the log index up to which each queue may deliver messages.
     marks: Vec<(QueueId, u64)>,
 }
 
 impl<'a> Contents<'a> {
-    /// Notes messages of the batch by the place and length of their blobs, up to one that is damaged.
+    /// Adds the message whose offset and length are `blob`, and the following ones with the same
+    /// meta and targets. Stops at a damaged message.
     fn add(
         &mut self,
         batch: &[u8],
@@ -59,7 +64,7 @@ impl<'a> Contents<'a> {
             let (at, len) = blob;
             self.bytes += len as usize;
             let Some(place) = BlobPlace::of(batch, at, len) else {
-                // It keeps its ordinal.
+                // A damaged message still uses up its ordinal.
                 self.blobs.push(BlobPlace::default());
                 break self.blobs.len() - 1;
             };
@@ -79,8 +84,8 @@ impl<'a> Contents<'a> {
     }
 }
 
-/// The state machine of one group, which is the queues that belong to it. It always leads; a cluster
-/// member wraps it for its replicated groups.
+/// The state machine of one replica group, which consists of the group's queues. It always acts as
+/// the leader. A cluster member wraps it for its replicated groups.
 pub(crate) struct QueueGroup {
     engine: Weak<Engine>,
     stream: StreamId,
@@ -102,7 +107,8 @@ impl QueueGroup {
 impl StateMachine for QueueGroup {
     type Context = Origin;
 
-    /// Not before all queues are taken in: one that is not may have to be read from disk first.
+    /// Returns false until all queues are loaded, because applying an entry to an unloaded queue
+    /// may have to read from disk.
     fn is_brief(&self) -> bool {
         self.engine
             .upgrade()
@@ -131,7 +137,8 @@ impl StateMachine for QueueGroup {
 }
 
 impl Engine {
-    /// Makes the staging buffer of a group. Publishes in a batch that the group refuses are rejected.
+    /// Creates the staging buffer of a group. If the group refuses a batch, its publishes are
+    /// rejected.
     pub(crate) fn staging_of(
         &self,
         number: u32,
@@ -155,15 +162,15 @@ impl Engine {
         })
     }
 
-    /// Records that the removals in the batch with these origins are committed.
+    /// Records that the removals in the batch with these completions are committed.
     pub(crate) fn note_committed(&self, stream: StreamId, origins: &[Origin]) {
         if let Some(group) = group_of(stream) {
             self.groups.committed(group, origins);
         }
     }
 
-    /// Enqueues the messages of a batch and completes its origins. `enqueued` is called after each
-    /// queue. Returns the positions of the messages that a queue refused, in order.
+    /// Enqueues the messages of a batch and reports their outcomes to `origins`. `enqueued` is
+    /// called after each queue. Returns the sorted ordinals of the messages that a queue refused.
     pub(crate) fn apply_batch(
         &self,
         stream: StreamId,
@@ -237,8 +244,8 @@ impl Engine {
         rejected
     }
 
-    /// Rejects the publishes of a batch whose commit was not confirmed. `before_rejecting` is called
-    /// if the batch has any.
+    /// Rejects the publishes of a batch whose commit was not confirmed. If the batch has any,
+    /// `before_rejecting` is called first.
     pub(crate) fn abandon_batch(
         &self,
         stream: StreamId,
@@ -265,8 +272,9 @@ impl Engine {
         complete::tell(self, origins, |_| Verdict::Rejected);
     }
 
-    /// In a cluster, the declaration of a queue comes through another group and may be later than its
-    /// first messages, so their batch is kept. Returns the queue if it was declared meanwhile.
+    /// Keeps a batch for a queue that is not declared yet. In a cluster, a declaration comes
+    /// through the metadata group and may arrive after the queue's first messages. Returns the
+    /// queue if it has been declared in the meantime.
     fn defer_batch(
         &self,
         stream: StreamId,
@@ -282,8 +290,8 @@ impl Engine {
         self.cluster()?.early(queue, &record)
     }
 
-    /// Notes which stores a batch touches and lists where its messages go. `publishes`
-    /// is how many there are, if that is known.
+    /// Parses a batch, and records in the journal index the stores that its other commands touch.
+    /// `publishes` is the number of messages if known, and is used to reserve capacity.
     fn read_batch<'a>(
         &self,
         stream: StreamId,
@@ -319,7 +327,7 @@ impl Engine {
                 Ok(Command::HandedOut { queue, up_to_index }) => {
                     self.files
                         .note(entry.at, stream, entry.index, QueueId(queue));
-                    // Elsewhere a mark counts from the moment that it is staged.
+                    // In an unreplicated group, a watermark takes effect when it is staged.
                     if is_replicated {
                         contents.marks.push((QueueId(queue), up_to_index));
                     }

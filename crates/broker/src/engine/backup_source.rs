@@ -1,6 +1,8 @@
-//! One node's part in a backup: a thread that captures the files and reads them on request.
+//! One node's part in a backup: a thread that captures the node's files and reads them on request.
 //!
-//! Every wait has a limit, so a coordinator that disappears cannot keep the journal paused or the
+//! The coordinator sends [`BackupStep`]s to [`BackupSource::run`]: `Pause`, `Resume`, and then
+//! `Read` until the last chunk. `admin::backup` explains why the result is consistent across nodes.
+//! Every wait has a timeout, so a coordinator that disappears cannot keep the journal paused or the
 //! files pinned.
 
 use std::collections::VecDeque;
@@ -18,7 +20,7 @@ use super::Engine;
 use crate::base::data_dir::{IDENTITY, PEERS, RESTORED};
 use crate::format::backup_archive;
 
-/// The longest pause of the journal.
+/// The longest time that the journal stays paused.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The longest time between two steps while the files are read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -27,20 +29,20 @@ const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(1);
 const RECOVERY_POLL: Duration = Duration::from_millis(10);
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// What the coordinator asks of a node. Part of the link protocol.
+/// A request from the backup's coordinator to a node. Part of the link protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Step {
     /// Pause the journal and capture the files.
     Pause,
-    /// Resume the journal; the reply is the size of the node's entries.
+    /// Resume the journal. The reply is the total size of the node's tar entries.
     Resume,
-    /// Reply with the next bytes of the node's entries, or `Done` after the last.
+    /// Reply with the next chunk of the node's tar entries, or with `Done` after the last.
     Read,
     KeepAlive,
     Cancel,
 }
 
-/// The result of a [`Step`]. Part of the link protocol.
+/// The result of a [`BackupStep`]. Part of the link protocol.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
     Done,
@@ -51,7 +53,7 @@ pub(crate) enum Reply {
 type ReplyTo = oneshot::Sender<Result<Reply, String>>;
 type Request = (Step, ReplyTo);
 
-/// The backup that this node takes part in, if any, with its id.
+/// The id and request channel of the backup that this node is taking part in, if any.
 #[derive(Default)]
 pub(crate) struct BackupSource(Mutex<Option<(u64, mpsc::Sender<Request>)>>);
 
@@ -69,7 +71,7 @@ impl BackupSource {
         if step == Step::Pause {
             self.begin(engine, id, reply_to)?;
         } else if let Some((_, requests)) = self.0.lock().as_ref().filter(|own| own.0 == id) {
-            // If the thread has ended, the dropped sender reports it below.
+            // If the thread has ended, `reply_to` is dropped and the await below fails.
             let _ = requests.send((step, reply_to));
         } else {
             return Err(ABANDONED.to_owned());
@@ -87,7 +89,7 @@ impl BackupSource {
         let thread = std::thread::Builder::new().name("backup".to_owned());
         let spawned = thread.spawn(move || {
             let last_reply = serve(&engine, paused, &requests);
-            // Before the last reply, so that the next backup can begin at once.
+            // Cleared before the last reply is sent, so that the next backup can start at once.
             engine.backup.0.lock().take();
             if let Some((reply_to, reply)) = last_reply {
                 let _ = reply_to.send(reply);
@@ -99,8 +101,8 @@ impl BackupSource {
     }
 }
 
-/// Serves one backup, and returns its last reply unsent. A reply that cannot be sent is not an
-/// error: the coordinator has given up, and this thread will too.
+/// Serves one backup and returns its last reply, which the caller sends. Failing to send a reply is
+/// not an error: the coordinator has given up, and this thread will time out too.
 fn serve(
     engine: &Engine,
     paused: ReplyTo,
@@ -144,7 +146,8 @@ fn serve(
     }
 }
 
-/// Until a segment has been indexed, the storage does not know how far it reaches.
+/// Waits briefly for all queues to be loaded, and returns whether they are. The storage does not
+/// know where a segment ends until it has been indexed.
 fn await_recovery(engine: &Engine) -> bool {
     let deadline = std::time::Instant::now() + RECOVERY_WAIT_MAX;
     while !engine.warming.is_over() && std::time::Instant::now() < deadline {
@@ -153,11 +156,11 @@ fn await_recovery(engine: &Engine) -> bool {
     engine.warming.is_over()
 }
 
-/// A node's files as tar entries.
+/// Encodes a node's files as a stream of tar entries.
 struct Entries {
     directory: String,
     files: VecDeque<BackupFile>,
-    /// How much of the first file has been read; `None` before its header.
+    /// The number of bytes read from the first file, or `None` before its header is written.
     offset: Option<u64>,
 }
 
@@ -165,7 +168,8 @@ impl Entries {
     fn new(engine: &Engine, mut image: storage::BackupImage) -> Result<Self, StorageError> {
         let mut files = VecDeque::new();
         if engine.is_clustered() {
-            // Part of the archive, so that a member is safe even if it is unpacked by hand.
+            // The marker is part of the archive, so that a member is safe even if the archive is
+            // unpacked by hand.
             files.push_back(BackupFile::in_memory(RESTORED, Vec::new()));
             for name in [IDENTITY, PEERS] {
                 let path = engine.data_dir.join(name);
@@ -198,7 +202,7 @@ impl Entries {
             .sum()
     }
 
-    /// Returns the next bytes; none after the last file.
+    /// Returns the next chunk, which is empty after the last file.
     fn next_chunk(&mut self) -> Result<Vec<u8>, StorageError> {
         let mut chunk = Vec::new();
         while let Some(file) = self.files.front().filter(|_| chunk.len() < CHUNK_BYTES) {

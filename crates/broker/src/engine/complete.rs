@@ -1,4 +1,5 @@
-//! Reports the outcome of publishes to those who wait for it.
+//! Reports the outcome of publishes to whoever waits for it: a confirming channel, a committing
+//! transaction, the source queue of a dead letter, or another node.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +14,9 @@ use crate::client::signals::Signal;
 use crate::log::completion::{CommitReceipt, DeadLetterReceipt, Origin, messages};
 use crate::stats::incidents::HeldBecause;
 
-/// Tells each origin its verdict; confirms of one channel leave together, after the last of them.
-/// `verdict_of` is asked by the place of a message among all of them.
+/// Reports an outcome to each completion. Confirms for consecutive completions of one channel are
+/// sent together. `verdict_of` receives the position of a message among the messages of all
+/// `origins`.
 pub(crate) fn tell(engine: &Engine, origins: &[Origin], verdict_of: impl Fn(usize) -> Verdict) {
     let mut at = 0;
     for run in origins.chunk_by(are_of_one_channel) {
@@ -44,9 +46,9 @@ pub(crate) fn tell(engine: &Engine, origins: &[Origin], verdict_of: impl Fn(usiz
     }
 }
 
-/// The last part of a commit that had to wait is settled.
+/// Answers a `tx.commit` whose last parked message has completed.
 fn answer_late(holder: &Holder, receipt: &CommitReceipt) {
-    // The channel's number may be in use again.
+    // The channel has closed, and a new one may be using its number.
     if holder.flow.lock().ended {
         return;
     }
@@ -74,7 +76,8 @@ fn are_of_one_channel(one: &Origin, other: &Origin) -> bool {
     }
 }
 
-/// Folds consecutive numbers with one verdict into ranges.
+/// Confirms the publishes of one channel, merging consecutive sequence numbers with the same
+/// outcome into ranges.
 fn tell_channel(
     holder: &Arc<Holder>,
     origins: &[Origin],
@@ -114,7 +117,7 @@ fn tell_channel(
     holder.session.landed((end - first) as u64);
 }
 
-/// Tells the source queue of a dead letter whether all targets have taken it.
+/// Reports to the source queue of a dead letter whether all targets have accepted it.
 fn complete_dead_letter(engine: &Engine, receipt: &DeadLetterReceipt) {
     let Some(queue) = engine.queue(receipt.queue) else {
         return;
@@ -122,7 +125,7 @@ fn complete_dead_letter(engine: &Engine, receipt: &DeadLetterReceipt) {
     let Some(taken) = receipt.take_partial_result() else {
         return engine.dead_lettered(&queue, receipt.entry, Ok(()));
     };
-    // First, since the retry may follow at once.
+    // Record the progress first, because the retry may start at once.
     queue.note_progress(engine, receipt.entry, receipt.progress.clone(), &taken);
     engine.dead_lettered(&queue, receipt.entry, Err(HeldBecause::Refused));
 }

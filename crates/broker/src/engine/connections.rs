@@ -1,4 +1,4 @@
-//! Work on all the queues that a channel or connection uses, mostly when it ends.
+//! Operations on all the queues that a channel or connection uses, mostly for closing it.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::client::connection_state::SessionShared;
 use crate::queue::After;
 
 impl Engine {
-    /// Ends the consumers and deliveries of a channel in all its queues. Queues that lose their
-    /// last consumer by it are deleted when this returns.
+    /// Removes a channel's consumers from all its queues and requeues its unacked deliveries.
+    /// Auto-delete queues that lose their last consumer are deleted before this returns.
     pub(crate) async fn detach(&self, holder: &Arc<Holder>, cause: ReturnCause) {
         let in_hand = holder.deliveries.lock().unacked.len() as u64;
         for gone in offload::in_place(in_hand, || self.detach_now(holder, cause)) {
@@ -21,7 +21,7 @@ impl Engine {
         }
     }
 
-    /// The channels of a session are about to end: none of them gets anything more.
+    /// Stops deliveries to all channels of a connection that is about to close.
     pub(crate) fn silence(&self, session: &SessionShared) {
         let holders = session.channels.lock().clone();
         for holder in &holders {
@@ -39,7 +39,7 @@ impl Engine {
 
     pub(super) fn detach_now(&self, holder: &Arc<Holder>, cause: ReturnCause) -> Vec<Deletion> {
         holder.end_hold(&self.flow, |queue, keeps_parked| {
-            // A deleted queue has released its channels already.
+            // A deleted queue has already unblocked its channels.
             match self.queue(queue) {
                 Some(queue) if keeps_parked => queue.gate.outlive(holder),
                 Some(queue) => queue.gate.forget(holder),
@@ -74,7 +74,7 @@ impl Engine {
         holders.iter().map(|holder| self.consumers_of(holder)).sum()
     }
 
-    /// Those in queues of this node, and those that are attached to a queue elsewhere.
+    /// Counts a channel's consumers, on both local and remote queues.
     pub(crate) fn consumers_of(&self, holder: &Holder) -> usize {
         let queues = holder.deliveries.lock().queues.to_vec();
         let mut consumers = FxHashSet::default();

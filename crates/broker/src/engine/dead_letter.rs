@@ -1,8 +1,13 @@
-//! Publishes dead letters: a message leaves its queue for the dead-letter exchange.
+//! Publishes dead letters to the dead-letter exchange of their queue.
 //!
-//! Runs on the thread of whoever caused the death, with no lock held. A dead letter may kill
-//! another message at once (a full queue, a TTL of zero): those wait their turn in a list of the
-//! thread instead of nesting. The cycle rule ends every loop that no client keeps going.
+//! [`publish_pending`] runs on the thread that caused the dead-lettering, with no lock held.
+//! Publishing a dead letter can immediately produce another one, for example in a full queue or
+//! with a TTL of zero. Such queues are appended to a thread-local list instead of being handled
+//! recursively. Cycle detection ends every loop that no client keeps going.
+//!
+//! With the at-most-once strategy, the message has already left its queue and is dropped if it
+//! cannot be published. With at-least-once, the source queue keeps the message until every target
+//! has accepted it. Delayed exchanges release their messages through the same path.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -29,11 +34,13 @@ use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::HeldBecause;
 
 thread_local! {
-    /// Queues whose dead letters this thread is about to publish; `None` when it is not publishing any.
+    /// The queues whose dead letters this thread has yet to publish. `None` while the thread is not
+    /// inside `publish_pending`.
     static WAITING: RefCell<Option<VecDeque<Arc<Queue>>>> = const { RefCell::new(None) };
 }
 
-/// Sends the dead letters of a queue on their way.
+/// Publishes the pending dead letters of a queue. A nested call only adds the queue to the list
+/// that the outermost call works through.
 pub(super) fn publish_pending(engine: &Engine, queue: &Arc<Queue>) {
     let outermost = WAITING.with_borrow_mut(|waiting| {
         let outermost = waiting.is_none();
@@ -75,9 +82,9 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     };
     match (sent, job.kept) {
         (Err(why), true) => engine.dead_lettered(queue, job.entry, Err(why)),
-        // What is kept was counted when it died.
+        // An at-least-once dead letter was already counted when it was dead-lettered.
         (_, true) => {}
-        // rabbitmq: without its dead-letter exchange a queue has none
+        // rabbitmq: if the dead-letter exchange does not exist, the queue counts as having none
         (Err(HeldBecause::ExchangeMissing), false) => {
             queue.letter_left(engine, job.reason, DeathStrategy::Disabled);
         }
@@ -85,7 +92,8 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     }
 }
 
-/// Sends a message that its source keeps to these parts of its route. The source is told what became of it.
+/// Sends a message to these parts of its route while the source queue keeps it. The outcome is
+/// reported to the source.
 pub(super) fn send_kept(
     engine: &Engine,
     source: &Arc<Queue>,
@@ -96,7 +104,7 @@ pub(super) fn send_kept(
     message: &NewMessage<'_>,
 ) {
     if parts.is_empty() {
-        // Whatever refused it is no target any more.
+        // The queues that refused it earlier are no longer targets.
         return engine.dead_lettered(source, entry, Ok(()));
     }
     let verdicts: u32 = parts.iter().map(|part| part.verdicts()).sum();
@@ -114,7 +122,8 @@ pub(super) fn send_kept(
     turn.end(engine);
 }
 
-/// Fails when no target takes the message.
+/// Adds the death headers to a dead letter, routes it and sends it. Fails if the message is
+/// unreadable or has no target.
 fn try_publish(
     engine: &Engine,
     queue: &Arc<Queue>,
@@ -174,7 +183,7 @@ fn try_publish(
         priority: scan.priority,
         published_at: death.at,
         expires_at: None,
-        // rabbitmq: the counts survive dead-lettering.
+        // rabbitmq: the delivery counts survive dead-lettering.
         delivery_count: job.delivery_count,
         acquired_count: job.acquired_count,
     };
@@ -200,7 +209,7 @@ fn try_publish(
     Ok(())
 }
 
-/// A dead letter and what decides its way.
+/// The parts of a dead letter that determine its route.
 struct Letter<'a> {
     routing_key: &'a [u8],
     keys_replaced: bool,
@@ -209,14 +218,15 @@ struct Letter<'a> {
 }
 
 impl Letter<'_> {
-    /// The queues that take the letter, without those that it would go round to.
+    /// Returns the dead letter's route, without the queues that would form a cycle.
     fn route(
         &self,
         engine: &Engine,
         from: &Queue,
         exchange: &ExchangeName,
     ) -> Result<Route, HeldBecause> {
-        // A dead-letter key replaces all keys, for good; until then, the copies are routed again.
+        // A dead-letter routing key permanently replaces all keys. Until that happens, the `CC` and
+        // `BCC` keys are routed again.
         let extra_keys = match self.keys_replaced {
             false => carbon_copy_keys(self.headers).unwrap_or_default(),
             true => Default::default(),
@@ -253,7 +263,8 @@ impl Letter<'_> {
 }
 
 impl Engine {
-    /// Something was declared or bound in a vhost: dead letters that are held may go now.
+    /// Retries the undelivered dead letters of a vhost, because a declaration or a binding may have
+    /// given them a route.
     pub(super) fn retry_dead_letters(&self, vhost: &VhostName) {
         self.retry_dead_letters_of(|queue| queue.vhost == *vhost);
     }

@@ -1,4 +1,4 @@
-//! The task that runs each queue when its deadline comes.
+//! The timer task, which runs each queue when its next deadline is due.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -7,11 +7,11 @@ use super::Engine;
 use crate::base::clock;
 use crate::queue::timers::Timers;
 
-/// Longest sleep, so that the task notices the end of its node.
+/// The longest sleep, so that the task notices when its engine has been dropped.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// Calls the queues when they are due, for as long as the node lives. The node is not held while
-/// the task sleeps.
+/// Runs queues as they become due, until the engine is dropped. The task holds no strong reference
+/// to the engine while it sleeps.
 pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
     let mut watch = clock::Watch::new();
     loop {
@@ -35,7 +35,8 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
             }
         }
         drop(alive);
-        // A queue with much to expire or to drop is due again at once, and sockets would never be looked at.
+        // A queue with many messages to expire or drop is due again at once. Without this yield,
+        // the runtime would never poll its sockets.
         tokio::task::yield_now().await;
         let wait = timers.next().map_or(SLEEP_MAX, |at| {
             Duration::from_millis(at.since(clock::now()).0).min(SLEEP_MAX)

@@ -12,7 +12,7 @@ use crate::client::signals::Signal;
 use crate::queue::{After, Queue};
 
 impl Engine {
-    /// Runs `work` on a queue, and then what the queue has deferred.
+    /// Runs `work` on a queue, and then the work that the queue has deferred.
     pub(crate) fn with_queue<R>(
         &self,
         queue: &Arc<Queue>,
@@ -24,8 +24,8 @@ impl Engine {
         result
     }
 
-    /// What a queue wanted done once its lock was free. Answers the deletion that was started, for
-    /// those who want to wait for it.
+    /// Runs the work that a queue has deferred. The queue's lock must not be held. If this starts
+    /// the queue's deletion, the result lets the caller wait for it.
     pub(crate) fn carry_out(&self, queue: &Arc<Queue>, after: After) -> Option<Deletion> {
         if !after.trace_copies.is_empty() {
             firehose::publish(self, &queue.vhost, after.trace_copies);
@@ -49,7 +49,7 @@ impl Engine {
         self.propose(&MetadataChange::RemoveQueue { queue, why })
     }
 
-    /// A consumer kept deliveries for too long.
+    /// Handles a consumer's ack timeout by closing its channel, if that is the configured action.
     fn on_timeout(&self, holder: &Arc<Holder>, timed_out: &TimedOut) {
         let channel = holder.number;
 

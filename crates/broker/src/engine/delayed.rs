@@ -1,9 +1,10 @@
-//! Delayed exchanges: where their messages wait, and what happens when their time has come.
+//! Delayed exchanges: stores their messages and releases them when the delay has passed.
 //!
-//! Each delayed exchange has a store that works like a queue without a name: the same machine,
-//! the same log. A message lies in it with its delay as the time it has to live; when that is over
-//! it is routed from the exchange, and stays until every target has it. Must not know how the
-//! delay is read from a message: that is the router's.
+//! Each delayed exchange has a *store*, an internal queue that clients cannot address. It uses the
+//! same state machine and log as any other queue. A message is enqueued there with its delay as its
+//! TTL. When the TTL expires, the message is handled like an at-least-once dead letter: [`release`]
+//! routes it from the exchange, and the store keeps it until every target has it. The router in
+//! `broker-core` reads the delay from the message.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use crate::stats::incidents::HeldBecause;
 
 const DELAY_HEADER: &str = "x-delay";
 
-/// The exchanges that hold messages back.
+/// Returns all delayed exchanges.
 pub(crate) fn exchanges(metadata: &Metadata) -> Vec<Arc<ExchangeRecord>> {
     let all = metadata.vhosts().flat_map(Vhost::exchanges);
     let records = all.map(|exchange| exchange.record().clone());
@@ -33,13 +34,13 @@ pub(crate) fn exchanges(metadata: &Metadata) -> Vec<Arc<ExchangeRecord>> {
         .collect()
 }
 
-/// Makes the store of a delayed exchange; `None` for other exchanges.
+/// Creates the store of a delayed exchange. Returns `None` for other exchanges.
 pub(crate) fn store(engine: &Engine, exchange: &ExchangeRecord) -> Option<Queue> {
     let record = record(exchange)?;
     Some(engine.new_store(&record, exchange.name.clone()))
 }
 
-/// What a store of this exchange goes by.
+/// Returns the queue settings of this exchange's store.
 pub(crate) fn settings(exchange: &ExchangeName) -> QueueSettings {
     QueueSettings {
         expire_anywhere: true,
@@ -49,8 +50,8 @@ pub(crate) fn settings(exchange: &ExchangeName) -> QueueSettings {
     }
 }
 
-/// What a store is as a queue: messages of durable exchanges are kept whatever their delivery
-/// mode, as messages of quorum queues are.
+/// Returns the queue record of an exchange's store. The store of a durable exchange is a quorum
+/// queue, so it persists messages regardless of their delivery mode.
 fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
     Some(QueueRecord {
         id: exchange.delay_store?,
@@ -73,10 +74,10 @@ fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
     })
 }
 
-/// The delay of a message is over: it goes where the exchange leads.
+/// Routes a message whose delay has passed from its exchange, and sends it to the targets.
 ///
 /// # Errors
-/// It cannot go now; it stays and is tried again.
+/// The message cannot be sent now. It stays in the store and is retried.
 pub(crate) fn release(
     engine: &Engine,
     store: &Arc<Queue>,
@@ -105,7 +106,7 @@ pub(crate) fn release(
     };
     let mut routed = Routed::default();
     let metadata = engine.metadata.read();
-    // The names may be those of a newer exchange, with another store.
+    // The vhost and exchange names may now belong to a newer exchange with another store.
     let vhost = metadata.vhost(&store.vhost).ok().filter(|vhost| {
         let found = vhost.exchange(exchange.as_str());
         found.is_some_and(|found| found.record().delay_store == Some(store.id))
@@ -156,8 +157,8 @@ pub(crate) fn release(
     Ok(())
 }
 
-/// The property block with the delay negated: another delayed exchange behind this one does not
-/// hold the message again. `None` when the headers cannot be read.
+/// Returns the property block with `x-delay` negated, so that another delayed exchange downstream
+/// does not delay the message again. Returns `None` if the headers cannot be read.
 // rabbitmq: delayed message exchange plugin
 fn over(properties: Properties<'_>) -> Option<Vec<u8>> {
     let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {

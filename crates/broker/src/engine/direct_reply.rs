@@ -1,7 +1,8 @@
-//! Direct reply-to: requesters that consume from a pseudo-queue, and the replies that reach them
-//! without any queue.
+//! Direct reply-to: delivers replies straight to the requesting channel, without a queue.
 //!
-//! Replies never wait and are never stored. Nobody is told about one that comes too late.
+//! A *requester* is a channel that consumes from the pseudo-queue [`REPLY_QUEUE`]. It gets a
+//! generated name, which includes its node's id, and responders publish to that name. Replies are
+//! never queued or stored. A reply whose requester is gone is dropped silently.
 // rabbitmq docs: direct reply-to
 
 use std::sync::Arc;
@@ -23,10 +24,11 @@ use crate::format::batch::NewMessage;
 use crate::format::blind_copies::without_blind_copies;
 use crate::format::message_view::MessageView;
 
-/// The pseudo-queue that requesters consume from, and write into `reply_to`.
+/// The pseudo-queue that requesters consume from and name in `reply_to`.
 pub(crate) const REPLY_QUEUE: &str = "amq.rabbitmq.reply-to";
 
-/// Requesters by the name that replies are published to. Bounded by one entry a channel.
+/// This node's requesters, by the name that replies are published to. A channel has at most one
+/// entry.
 #[derive(Default)]
 pub(crate) struct Replies {
     requesters: DashMap<Box<str>, Requester>,
@@ -37,17 +39,17 @@ struct Requester {
     consumer_tag: ConsumerTag,
 }
 
-/// How a name relates to direct replies.
+/// The kind of a queue name that belongs to direct reply-to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyName {
     /// The pseudo-queue itself.
     Queue,
-    /// A generated name.
+    /// The generated name of a requester.
     Requester,
 }
 
 impl ReplyName {
-    /// `None` for the name of an ordinary queue.
+    /// Classifies a queue name. Returns `None` for an ordinary queue.
     pub(crate) fn of(queue: &str) -> Option<Self> {
         if queue == REPLY_QUEUE {
             return Some(Self::Queue);
@@ -57,14 +59,15 @@ impl ReplyName {
 }
 
 impl Replies {
-    /// A channel of this node wants replies; answers the name that they are published to.
+    /// Registers a local channel as a requester. Returns the name that replies are published to.
     pub(crate) fn open(
         &self,
         node: broker_core::metadata::NodeId,
         holder: &Arc<Holder>,
         consumer_tag: &ConsumerTag,
     ) -> QueueName {
-        // rabbitmq: two words of base64, the second one padded; the suites of clients look for them
+        // rabbitmq: two base64 words, the second one padded. The test suites of client libraries
+        // check for this form.
         let (requester, key) = (
             generated_name::suffix_of_node(node.0),
             generated_name::suffix(),
@@ -82,12 +85,13 @@ impl Replies {
         self.requesters.remove(name.as_str());
     }
 
-    /// Whether somebody waits for replies under this name; on another node whoever it was is taken to.
+    /// Returns whether a requester with this name exists. A requester on another reachable node is
+    /// assumed to exist.
     pub(crate) fn is_open(&self, engine: &Engine, name: &str) -> bool {
         self.requesters.contains_key(name) || home_of(engine, name).is_some()
     }
 
-    /// Hands a reply to the requesters of these names that are still there, on whichever node.
+    /// Delivers a reply to those of the named requesters that still exist, on any node.
     pub(crate) fn deliver(&self, engine: &Engine, names: &[QueueName], message: &NewMessage<'_>) {
         let shown = match message.has_bcc {
             true => without_blind_copies(Properties::trusted(message.properties)),
@@ -105,7 +109,7 @@ impl Replies {
         }
     }
 
-    /// Hands a reply to the requester of this name on this node.
+    /// Delivers a reply to the requester with this name on this node.
     pub(crate) fn deliver_here(&self, engine: &Engine, name: &str, reply: &NewMessage<'_>) {
         let Some((holder, consumer_tag)) = self.requester(name) else {
             return;
@@ -143,7 +147,8 @@ impl Replies {
     }
 }
 
-/// The other node that made the name and the way to it, if it can be reached.
+/// Returns the cluster hooks and the node that generated the name, if that is another node and it
+/// is reachable.
 fn home_of(engine: &Engine, name: &str) -> Option<(Arc<dyn ClusterHooks>, NodeId)> {
     let cluster = engine.cluster()?;
     let home = NodeId(generated_name::node_in(name.strip_prefix(REPLY_PREFIX)?)?);

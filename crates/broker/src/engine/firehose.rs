@@ -1,10 +1,11 @@
-//! The firehose: while tracing is on in a vhost, a copy of every message that a client publishes
-//! or is handed goes to the exchange `amq.rabbitmq.trace`.
+//! The firehose tracer. While tracing is enabled in a vhost, a copy of every message that a client
+//! publishes or receives is published to the exchange `amq.rabbitmq.trace`.
 //!
-//! A copy has the body of its message and tells everything else in its headers. Nobody waits for
-//! copies and nobody is held by them. Copies are not copied again, and neither is what becomes of
-//! them as dead letters: a queue of copies that overflows into one that is read would never end.
-//! While no vhost is traced, a publish and a run of deliveries cost one relaxed load each.
+//! A copy has the body of the original and carries everything else in its headers. Nobody waits for
+//! copies, and they never block a publisher. Copies are not traced again, even after they have been
+//! dead-lettered. Otherwise a trace queue that overflows into a queue with consumers would loop
+//! forever. While no vhost is traced, the cost is one relaxed load per publish and per run of
+//! deliveries.
 // rabbitmq docs: firehose
 
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::format::batch::{EntryMeta, NewMessage};
 use crate::format::routing_key::RoutingKey;
 use crate::log::completion::Origin;
 
-/// Publishes copies, in their order. To be called with no lock held.
+/// Publishes trace copies in order. Must be called with no lock held.
 pub(crate) fn publish(
     engine: &Engine,
     vhost: &VhostName,

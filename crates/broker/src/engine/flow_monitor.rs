@@ -1,4 +1,9 @@
-//! What only time decides: waits that are too long, words that are owed, alarms.
+//! The periodic task of flow control.
+//!
+//! Most of flow control reacts to events, such as a publish or an ack. [`run`] does the rest: it
+//! raises and clears alarms, enforces the memory limits (see `memory_monitor`), rejects parked
+//! messages that have waited too long, and sends flow notifications that are due. Between ticks, it
+//! also checks the process's memory whenever a fixed fraction of the watermark has been stored.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -9,10 +14,10 @@ use broker_core::Timestamp;
 use super::Engine;
 use crate::base::clock;
 
-/// Time between two rounds.
+/// The time between two ticks.
 const ROUND: Duration = Duration::from_millis(250);
 
-/// Goes its rounds for as long as the node lives.
+/// Runs the monitor until the engine is dropped.
 pub(crate) async fn run(engine: Weak<Engine>) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -52,9 +57,9 @@ impl Engine {
                 self.flow.watched.lock().remove(&id);
                 continue;
             };
-            // Off the list first: whoever puts it on again meanwhile is not overlooked.
+            // Remove the queue before checking it, so that a concurrent `watch` is not lost.
             self.flow.watched.lock().remove(&id);
-            // Nobody is too late for room that is there.
+            // Release first, so that no message times out while there is capacity for it.
             self.release_parked(&queue);
             if self.expire_parked(&queue, now) {
                 self.flow.watch(id);
@@ -66,7 +71,7 @@ impl Engine {
         }
     }
 
-    /// Raises and ends alarms.
+    /// Checks memory and disk space, and raises or clears their alarms.
     pub(crate) fn look_at_machine(&self) {
         self.flow.alarms.look_at_memory();
         self.give_back_memory(clock::now());
@@ -74,7 +79,7 @@ impl Engine {
         self.tell_alarms_over();
     }
 
-    /// Gives the system back what was freed, if that is due.
+    /// Returns freed memory to the operating system, if that is due.
     fn give_back_memory(&self, now: Timestamp) {
         let alarms = &self.flow.alarms;
         let (used, explained) = (alarms.memory_used(), self.flow.memory.main.used());
@@ -86,7 +91,7 @@ impl Engine {
             return;
         }
         let (freed, engine) = (Arc::clone(freed), self.weak_engine.clone());
-        // The allocator waits for it, and this task with it.
+        // The allocator call blocks, so it must not run on this task.
         tokio::task::spawn_blocking(move || {
             let began = Instant::now();
             storage::give_back_freed_memory();
@@ -107,7 +112,8 @@ impl Engine {
         });
     }
 
-    // What waits for the alarm's end is let in by the round that follows.
+    // Unblocks the alarmed connections once no alarm is active. The messages that were parked
+    // during the alarm are released by the next tick.
     pub(crate) fn tell_alarms_over(&self) {
         if !self.flow.alarms.any() && self.flow.sessions_alarmed.swap(false, Ordering::AcqRel) {
             for session in &self.sessions {
@@ -116,7 +122,7 @@ impl Engine {
         }
     }
 
-    /// Sets or clears the disk alarm. Publishers are blocked no sooner than this is called.
+    /// Sets or clears the disk alarm. Low disk space blocks publishers only after this is called.
     pub(crate) fn check_disk_space(&self, now: Timestamp) {
         match self.disk_space.check(&self.storage, &self.flow.alarms) {
             Ok(true) => self.tell_alarms_over(),

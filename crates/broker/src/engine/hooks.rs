@@ -1,4 +1,5 @@
-//! The calls that the engine makes to the rest of its cluster.
+//! The interface through which the engine calls its cluster. `replication` implements it, so the
+//! engine does not depend on that module.
 
 use std::sync::{Arc, Weak};
 
@@ -17,17 +18,17 @@ use crate::queue::remote_wait_list::{Grant, Report};
 
 /// Connects an engine to its cluster.
 pub(crate) struct ClusterLink {
-    /// This node's number.
+    /// This node's id.
     pub(crate) node: u64,
     pub(crate) hooks: Weak<dyn ClusterHooks>,
     pub(crate) peers: Weak<dyn PeerEvents>,
 }
 
-/// What the engine needs from its cluster. A standalone node has no implementation.
+/// The operations that the engine needs from its cluster. A standalone node has no implementation.
 ///
-/// Unlike [`PeerEvents`], these methods are called without a queue's lock.
+/// Unlike those of [`PeerEvents`], these methods are called with no queue lock held.
 pub(crate) trait ClusterHooks: Send + Sync {
-    /// Forwards settlements to the queue's leader. Returns false if they are kept for later.
+    /// Forwards settlements to the queue's leader. Returns false if they are kept to be sent later.
     fn settle_away(
         &self,
         queue: &Queue,
@@ -45,13 +46,13 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Resumes a consumer at the queue's leader.
     fn resume_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
 
-    /// Pauses all consumers that a connection has at queues of other nodes.
+    /// Pauses all consumers that a connection has on remote queues.
     fn silence_away(&self, connection: ConnectionId);
 
-    /// Forgets the consumers that a closing channel has at a queue.
+    /// Forgets the consumers that a closing channel has on a queue.
     fn forget_channel(&self, queue: &Queue, holder: HolderId);
 
-    /// Tells the queue's leader that a channel has ended.
+    /// Notifies the queue's leader that a channel has closed.
     fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause);
 
     /// Cancels this node's consumers of a deleted queue.
@@ -60,16 +61,16 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Returns the consumers of a channel, wherever their queues are led.
     fn attached_consumers(&self, holder: &Holder) -> SmallVec<[ConsumerId; 4]>;
 
-    /// Returns the other node that shares out the queue's capacity, if there is one.
+    /// Returns the node that grants the queue's capacity to publishers, if it is another node.
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId>;
 
     /// Reports this node's blocked channels to the queue's leader.
     fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<Report>);
 
-    /// Sends grants of capacity, each given with the number of its node.
+    /// Sends capacity grants. Each is paired with the id of the node that it is for.
     fn spread_grants(&self, queue: &Queue, grants: Vec<(u64, Grant)>);
 
-    /// Whether the number is that of another node with a link to this one.
+    /// Returns whether `node` is another node whose link to this one is up.
     fn is_linked_peer(&self, node: NodeId) -> bool;
 
     /// Sends a direct reply to the node of its requester.
@@ -78,18 +79,19 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Returns a group that forwards its batches to the classic queues of another node.
     fn away_lane(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Origin>>;
 
-    /// Restores what arrived for a queue before its declaration, and publishes the queue.
+    /// Restores the data that arrived for a queue before its declaration, and registers the queue.
     fn publish_declared(&self, queue: &Arc<Queue>);
 
-    /// Keeps a batch whose queue is not declared yet. Returns the queue if it was declared meanwhile.
+    /// Keeps a batch whose queue is not declared yet. Returns the queue if it has been declared in
+    /// the meantime.
     fn early(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>>;
 
-    /// Takes over the list of nodes from the metadata.
+    /// Reloads the list of nodes from the metadata.
     fn refresh_nodes(&self);
 
-    /// Whether every node reads the formats of this release.
+    /// Returns whether every node can read the formats of this release.
     fn is_upgraded(&self) -> bool;
 
-    /// Whether this node knows every metadata change that was answered anywhere.
+    /// Returns whether this node has applied every metadata change that any node has acknowledged.
     fn is_up_to_date(&self) -> bool;
 }

@@ -1,15 +1,17 @@
-//! A node out of service for a while: it lets no client in and leads no queue. It stays a member, so its logs go on.
+//! Maintenance mode. A drained node accepts no clients and leads no queues. It remains a cluster
+//! member, so it keeps replicating its logs.
 //!
-//! Knows what was asked for; must not know sockets, which watch `Broker::admission`. Forgotten when the node stops.
+//! This module only stores what the operator requested. The listeners follow it by watching
+//! `Broker::admission`. The state is not persisted across restarts.
 // rabbitmq: rabbitmq-upgrade drain, revive; rabbitmqctl suspend_listeners, resume_listeners
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-/// What operators asked for.
+/// The maintenance state that an operator has requested.
 pub(crate) struct Maintenance {
-    /// Whether new clients are let in.
+    /// Whether new client connections are accepted.
     pub(crate) admission: watch::Sender<bool>,
     is_drained: AtomicBool,
 }

@@ -1,5 +1,19 @@
-//! Keeps the node within its memory limits: pages messages out, blocks the publishers of queues that
-//! exceed their share, and limits the bytes that consumers hold.
+//! Keeps the node within its memory limits.
+//!
+//! The flow monitor calls [`Engine::enforce_memory_limits`] on every tick. It checks the producers'
+//! memory pool of the node and the pool of each vhost. A queue's *fair share* is the amount of
+//! memory in question divided by the number of queues that use some of it. The response escalates
+//! in three steps:
+//!
+//! 1. Above the pool's high-water mark, queues page out what exceeds half of their fair share.
+//! 2. When the pool is full, the publishers of queues above their fair share are blocked.
+//! 3. If the pool is still full after a second, all of its publishers are blocked.
+//!
+//! Unacked messages count towards the consumers' meter. Above its high-water mark they are paged
+//! out too, and each consumer is limited to its share of the bytes.
+//!
+//! The meters do not see all the memory of the process, so [`Engine::page_out_near_watermark`] also
+//! pages out when the resident size approaches the watermark.
 
 use std::sync::Arc;
 
@@ -12,22 +26,24 @@ use super::Engine;
 use crate::queue::Queue;
 use crate::resources::memory::{Pool, QueueMemory};
 
-/// Time in which holding the guilty queues' publishers must have made room.
+/// How long blocking the publishers of over-share queues may take to free memory, before all
+/// publishers are blocked.
 const HELP_WITHIN: Millis = Millis(1_000);
 
-/// A queue within this much of its share is left alone: the queues that take most come first, and small
-/// ones are not worth a file.
+/// A queue that exceeds its paging target by less than this is not paged out. The largest queues go
+/// first, and small amounts are not worth a file.
 const PAGE_OUT_BYTES_MIN: u64 = 256 << 10;
 
-/// From this part of the watermark on, the process is close to a memory alarm.
+/// The percentage of the watermark from which the process counts as close to a memory alarm.
 const NEAR_WATERMARK_PERCENT: u64 = 75;
 
-/// Waiting messages may then keep this part of the watermark in memory.
+/// The percentage of the watermark that queued messages may keep in memory while the process is
+/// close to an alarm.
 const KEPT_NEAR_WATERMARK_PERCENT: u64 = 15;
 
 impl Engine {
-    /// While a part of the memory is full, queues with more than their share of it hold their
-    /// publishers; if that does not help within a second, all publishers wait.
+    /// Checks every memory pool. While one is full, the publishers of queues above their fair share
+    /// are blocked. If that does not help within a second, all publishers are blocked.
     pub(super) fn police_memory(&self, now: Timestamp) {
         let memory = &self.flow.memory;
         let mut guilty = FxHashSet::default();
@@ -46,9 +62,12 @@ impl Engine {
         memory.check(crate::base::limits::UNSEEN_BYTES_MAX);
     }
 
-    /// Pages messages out early when the process is close to its watermark. The meters do not see
-    /// the program itself, its connections, HTTP requests or the copies of large messages.
-    /// Returns whether there is anything to page out for `coming_bytes` more.
+    /// Pages messages out early when the process is close to its watermark. This is needed because
+    /// the meters do not count the program itself, its connections, HTTP requests or the copies of
+    /// large messages.
+    ///
+    /// `coming_bytes` is memory that is about to be allocated. Returns whether paging was needed
+    /// and there was something to page out.
     pub(crate) fn page_out_near_watermark(&self, coming_bytes: u64) -> bool {
         let (alarms, memory) = (&self.flow.alarms, &self.flow.memory);
         let Some(watermark) = alarms.memory_limit() else {
@@ -66,8 +85,9 @@ impl Engine {
         is_due
     }
 
-    /// One part of the memory, of the node or of a vhost. Answers whether it is almost full, and whether
-    /// holding the guilty queues' publishers does not help.
+    /// Checks the pool of the node or of a vhost, and adds the queues whose publishers must be
+    /// blocked to `guilty`. Returns whether the pool is almost full, and whether blocking those
+    /// publishers has failed to free memory.
     fn police(
         &self,
         now: Timestamp,
@@ -111,7 +131,8 @@ impl Engine {
         }
     }
 
-    /// These queues hold their publishers for memory, and no others.
+    /// Blocks the publishers of exactly these queues for their memory use, and lifts that block
+    /// from all other queues.
     fn hold_guilty(&self, guilty: FxHashSet<QueueId>) {
         let before = std::mem::replace(&mut *self.flow.guilty.lock(), guilty.clone());
         for id in before.symmetric_difference(&guilty) {
@@ -124,10 +145,12 @@ impl Engine {
         }
     }
 
-    /// From the mark of the consumers' part on, bodies that are handed out leave memory: they were
-    /// written to their consumers, and come back from disk if they return. A queue's messages leave
-    /// with those that it has handed out, the first ones of all. A consumer with more than its share
-    /// gets nothing more meanwhile.
+    /// Limits the memory of unacked messages once the consumers' meter reaches its high-water mark.
+    ///
+    /// Their bodies are paged out: they have already been written to the consumers, and are read
+    /// back from disk if they are requeued. Unacked messages are at the head of their queue, so the
+    /// rest of the queue is paged out with them. Meanwhile, a consumer above its share gets no more
+    /// deliveries.
     fn spare_consumers(&self) {
         let part = &self.flow.memory.consumers;
         let Some(mark) = part.high_water().filter(|mark| part.used() >= *mark) else {
@@ -144,7 +167,7 @@ impl Engine {
         }
     }
 
-    /// Each consumer of these queues gets its share of so many bytes.
+    /// Limits each consumer of these queues to an equal share of `bytes`.
     fn ration(&self, queues: &[(Arc<Queue>, u64)], bytes: u64) {
         let consumers = queues.iter().map(|(queue, _)| {
             queue.while_cold(|state| {
@@ -170,8 +193,8 @@ impl Engine {
         }
     }
 
-    /// The queues of the node, or of a vhost, with what each takes of it, and what each may of so many
-    /// bytes.
+    /// Returns the queues of the node or of a vhost, each with its usage as measured by `taken`,
+    /// and the fair share of `bytes` per queue.
     fn shares_of(
         &self,
         bytes: u64,
@@ -190,7 +213,8 @@ impl Engine {
         (queues, guilty(bytes, holding as u64))
     }
 
-    /// What queues keep in memory beyond half of their share goes to disk, in the background.
+    /// Pages out, in the background, what each queue keeps in memory beyond half of its fair share
+    /// of `bytes`.
     fn page_out_beyond_shares(&self, bytes: u64, vhost: Option<&VhostName>) {
         let (queues, share) = self.shares_of(bytes, vhost, QueueMemory::resident_bytes);
         let small = PAGE_OUT_BYTES_MIN.min(share / 2);

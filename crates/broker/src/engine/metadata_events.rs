@@ -9,7 +9,7 @@ use broker_core::{Refusal, VhostName};
 use super::{Engine, delayed};
 
 impl Engine {
-    /// Acts on what followed from a committed change.
+    /// Handles the events that a committed metadata change has produced.
     pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
         for event in events {
             self.stats.traffic.on_event(event);
@@ -19,7 +19,7 @@ impl Engine {
                     record,
                     created: true,
                 } => {
-                    // Its time without use begins to count.
+                    // This starts the queue's expiry timer (`x-expires`).
                     self.awake(&self.declared(self.new_queue(record)));
                     self.retry_dead_letters(&record.vhost);
                 }
@@ -80,7 +80,8 @@ impl Engine {
         }
     }
 
-    /// Ends what the node keeps under the name of a deleted vhost. Its queues and exchanges have gone before.
+    /// Drops the state that the node keeps for a deleted vhost, and closes its connections. Its
+    /// queues and exchanges have already been deleted.
     fn forget_vhost(&self, vhost: &VhostName) {
         self.firehose.adjust(&self.metadata.read());
         self.flow.memory.forget_vhost(vhost);
@@ -98,7 +99,8 @@ impl Engine {
         self.forget_tenant(&Tenant::Vhost(vhost.clone()));
     }
 
-    /// A user or vhost is deleted: a new one of its name does not wait for what it has used.
+    /// Drops the usage of a deleted user or vhost, so that a new one with the same name is not
+    /// throttled for it.
     fn forget_tenant(&self, tenant: &Tenant) {
         self.connection_rates.forget(tenant);
         self.publish_rates.forget(tenant);

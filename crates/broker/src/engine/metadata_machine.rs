@@ -53,14 +53,14 @@ impl StateMachine for MetadataMachine {
 }
 
 impl Engine {
-    /// Records which journal file has the entry.
+    /// Records which journal file contains the entry.
     pub(crate) fn index_metadata_entry(&self, entry: &CommittedEntry) {
         self.files
             .note_store(entry.at, METADATA_STREAM, entry.index, METADATA_STORE);
     }
 
-    /// Applies the changes of an entry and answers those who wait for them. Returns whether the
-    /// settings of a queue have changed.
+    /// Applies the changes in an entry and sends each outcome to its proposer. Returns whether the
+    /// settings of any queue have changed.
     pub(crate) fn apply_metadata_entry(
         &self,
         entry: &CommittedEntry,
@@ -79,7 +79,7 @@ impl Engine {
                 }
                 match (asked, waiting.next()) {
                     (Some(asker), _) => self.metadata.tell(asker, (entry.index, outcome)),
-                    // Whoever asked may have hung up.
+                    // The proposer may have stopped waiting.
                     (None, Some(Waiting::Here(answer))) => {
                         drop(answer.send((entry.index, outcome)))
                     }

@@ -1,16 +1,18 @@
-//! Where a new queue will live: the node of a classic one, the replica group of a quorum one. Whoever declares a queue
-//! leaves that open, and the node that is asked fills it in.
+//! Places a new queue: chooses the home node of a classic queue and the replica group of a quorum
+//! queue.
 //!
-//! Must not know who declares, nor how groups get their members.
+//! A declaration leaves both open. The node that receives it fills them in before it proposes the
+//! change.
 
 use broker_core::metadata::{MetadataChange, NodeId, QueueDeclaration};
 
 use super::Engine;
 
 impl Engine {
-    /// The declaration with its place; `None` for other changes.
+    /// Returns a queue declaration with its placement filled in, or `None` for any other change.
     ///
-    /// `groups_for` returns the number of groups to spread over, and the group if one is chosen.
+    /// `groups_for` returns the number of groups to spread queues over, and the group if one is
+    /// chosen.
     pub(crate) fn placed(
         &self,
         change: &MetadataChange,

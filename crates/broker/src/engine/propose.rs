@@ -8,7 +8,8 @@ use super::Engine;
 use crate::metadata::Answered;
 
 impl Engine {
-    /// Proposes a change of the broker's own. The answer comes when it is durable and applied.
+    /// Proposes a change that the broker makes itself. The result arrives when the change is
+    /// durable and applied.
     pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<Answered> {
         self.propose_as(change, None)
     }
@@ -44,8 +45,8 @@ impl Engine {
         author: Option<&UserName>,
     ) -> Result<Outcome, Refusal> {
         self.metadata.check_patterns(change).await?;
-        // Groups spread the work of leading over nodes. Without others they would only cost a copy of a
-        // message for each group that it is routed to.
+        // Groups exist to spread leadership over nodes. A standalone node uses one, because more
+        // would only cost a copy of a message for each group that it is routed to.
         let placed = self.placed(change, |wanted| (1, wanted.group));
         let (_, outcome) = self
             .commit(placed.as_ref().unwrap_or(change), author)

@@ -1,5 +1,5 @@
-//! Runs operations on a queue, with the work that the queue defers. Operations of consumers are
-//! forwarded if another node leads the queue.
+//! Runs operations on a queue, together with the work that the queue defers. Consumer operations
+//! are forwarded if another node leads the queue.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::queue::{After, Queue};
 use crate::stats::incidents::HeldBecause;
 
 impl Engine {
-    /// Ends deliveries of a channel of this node. Returns false if that has to wait for a leader.
+    /// Settles deliveries of a local channel. Returns false if the settlement has to wait for a
+    /// leader.
     pub(crate) fn settle(
         &self,
         queue: &Arc<Queue>,
@@ -23,7 +24,7 @@ impl Engine {
         how: Settlement,
         after: &mut After,
     ) -> bool {
-        // During a resync the machine may not know yet who holds them.
+        // During a resync, the state machine may not know yet which channel holds them.
         if self.is_away(queue) || self.calls_roll(queue.lane) {
             return self
                 .cluster()
@@ -44,7 +45,7 @@ impl Engine {
         queue.pause(consumer, pause);
     }
 
-    /// Lifts one reason for a consumer's pause, wherever its queue is led.
+    /// Clears one reason for a consumer's pause, wherever its queue is led.
     pub(crate) fn resume(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
         if let Some(cluster) = self.cluster() {
             cluster.note_pause(consumer, pause, false);
@@ -55,7 +56,8 @@ impl Engine {
         self.with_queue(queue, |after| queue.resume(self, consumer, pause, after));
     }
 
-    /// As [`Engine::resume`]. The consumers of a deleted queue have been cancelled.
+    /// Like [`Engine::resume`]. Does nothing for a deleted queue, whose consumers have been
+    /// cancelled.
     pub(super) fn resume_by_id(&self, queue: QueueId, consumer: ConsumerId, pause: Pause) {
         if let Some(queue) = self.queue(queue) {
             self.resume(&queue, consumer, pause);
@@ -82,7 +84,8 @@ impl Engine {
         }
     }
 
-    /// Removes a channel's consumers from a queue and requeues its deliveries, wherever the queue is led.
+    /// Removes a channel's consumers from a queue and requeues its deliveries, wherever the queue
+    /// is led.
     pub(crate) fn detach_from(
         &self,
         queue: &Arc<Queue>,
@@ -112,18 +115,21 @@ impl Engine {
         if let Some(peers) = self.peers() {
             peers.note_limits(queue);
         }
-        // On a follower too: it stamps messages by them, and may come to lead.
+        // Followers need the rules too: they use them to compute the expiry of messages, and may
+        // become the leader.
         queue.set_rules(settings);
         self.with_queue(queue, |after| queue.enforce_rules(self, after));
         self.release_parked(queue);
     }
 
-    /// Runs [`Queue::awake`].
+    /// Starts the deliveries and timers of a queue that this node begins to lead, and runs the
+    /// deferred work.
     pub(crate) fn awake(&self, queue: &Arc<Queue>) {
         self.with_queue(queue, |after| queue.awake(self, after));
     }
 
-    /// Runs [`Queue::dead_lettered`].
+    /// Reports the outcome of an at-least-once dead letter to its source queue, and runs the
+    /// deferred work.
     pub(super) fn dead_lettered(
         &self,
         queue: &Arc<Queue>,

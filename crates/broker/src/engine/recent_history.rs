@@ -1,6 +1,7 @@
-//! What recent-history exchanges remember, and replay to a queue or exchange that is bound to them later.
+//! Recent-history exchanges: caches their latest messages and replays them to each queue or
+//! exchange that is bound later.
 //!
-//! Kept in memory only: a history is a courtesy to late comers, not a store.
+//! Histories are kept in memory only. They are a best-effort cache, not durable storage.
 // rabbitmq: x-recent-history
 
 use std::collections::VecDeque;
@@ -20,10 +21,11 @@ use crate::base::clock;
 use crate::format::batch::{self, Blob, EntryMeta, NewMessage};
 use crate::log::completion::Origin;
 
-/// Bytes that one exchange remembers at most, whatever its length allows.
+/// The most bytes that one exchange caches, regardless of its configured length.
 const HISTORY_BYTES_MAX: usize = 16 << 20;
 
-/// Histories by exchange. Each is bounded by its length (`RECENT_HISTORY_LENGTH_MAX`) and bytes.
+/// The history of each exchange. It is bounded in length (`RECENT_HISTORY_LENGTH_MAX`) and in
+/// bytes.
 #[derive(Default)]
 pub(crate) struct Histories {
     by_exchange: DashMap<(VhostName, ExchangeName), History>,
@@ -36,7 +38,8 @@ struct History {
 }
 
 impl Histories {
-    /// The exchange has seen a message.
+    /// Appends a message to the history of an exchange, and evicts the oldest ones beyond its
+    /// bounds.
     pub(crate) fn remember(
         &self,
         engine: &Engine,
@@ -55,7 +58,7 @@ impl Histories {
                     .unwrap_or(RECENT_HISTORY_LENGTH_DEFAULT)
             }) as usize
         };
-        // The exchange was deleted meanwhile.
+        // The exchange has been deleted in the meantime.
         if length == 0 {
             return;
         }
@@ -73,17 +76,18 @@ impl Histories {
         }
     }
 
-    /// The exchange is gone.
+    /// Drops the history of a deleted exchange.
     pub(crate) fn forget(&self, vhost: &VhostName, exchange: &ExchangeName) {
         self.by_exchange.remove(&(vhost.clone(), exchange.clone()));
     }
 
-    /// The node has missed changes of the metadata: any exchange may be a new one under an old name.
+    /// Drops all histories. Used when the node has missed metadata changes, because any exchange
+    /// may have been replaced by a new one with the same name.
     pub(crate) fn forget_all(&self) {
         self.by_exchange.clear();
     }
 
-    /// A queue or an exchange was bound: it gets what went before.
+    /// Replays the history of a new binding's source to its destination.
     pub(crate) fn tell(&self, engine: &Engine, vhost: &VhostName, binding: &Binding) {
         let key = (vhost.clone(), binding.source.clone());
         let Some(history) = self.by_exchange.get(&key) else {
@@ -118,7 +122,8 @@ impl Histories {
     }
 }
 
-/// Where a remembered message goes through a new binding. `None` when the destination is gone.
+/// Routes a cached message through a new binding. Returns `None` if the destination no longer
+/// exists.
 fn replay_targets(
     engine: &Engine,
     vhost: &VhostName,

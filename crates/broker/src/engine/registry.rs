@@ -1,4 +1,7 @@
 //! Creates and removes the live queues of the node.
+//!
+//! A queue is built from its metadata record by [`Engine::new_queue`]. It is *registered* once it
+//! is in the node's queue map, where other threads can find it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +20,8 @@ use crate::queue::{Lane, Queue};
 use crate::resources::memory::QueueMemory;
 
 impl Engine {
-    /// A queue is declared. Messages for it may be here already.
+    /// Registers a newly declared queue. In a cluster, messages for it may have arrived already and
+    /// are restored first.
     pub(crate) fn declared(&self, queue: Queue) -> Arc<Queue> {
         let queue = Arc::new(queue);
         match self.cluster() {
@@ -27,14 +31,14 @@ impl Engine {
         queue
     }
 
-    /// Makes the store of a delayed exchange; nobody finds it yet.
+    /// Creates the store of a delayed exchange, without registering it.
     pub(super) fn new_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
         let mut store = self.new_queue(record);
         store.holds_for = Some(exchange);
         store
     }
 
-    /// Makes the live queue of a record; nobody finds it yet.
+    /// Creates the live queue for a record, without registering it.
     pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
         let memory = QueueMemory::new(&self.flow.memory, &record.vhost);
         Queue::new(record, self.lane_of(record), memory)
@@ -53,15 +57,17 @@ impl Engine {
         }
     }
 
-    /// The lane to the node that a classic queue lives on, if that is another one.
+    /// Returns the driver for a classic queue whose home is another node, or `None` for any other
+    /// queue.
     fn away_lane(&self, record: &QueueRecord) -> Option<Lane> {
         let hooks = self.cluster()?;
         let here = record.lives_on(self.core_node());
-        // 0: it is from before there was a cluster.
+        // Home 0 means that the queue was declared before the node became part of a cluster.
         if record.kind == QueueKind::Quorum || here || record.home.0 == 0 {
             return None;
         }
-        // Numbers of nodes begin at 1, and have a bound (`NODES_MAX`).
+        // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
+        // real ones and are bounded too.
         let lane = self.group_count + record.home.0 as u32;
         self.groups.open_away(lane, || {
             self.staging_of(lane, hooks.away_lane(cluster::NodeId(record.home.0)))
@@ -69,14 +75,14 @@ impl Engine {
         Some(Lane::Away(lane))
     }
 
-    /// The queue is there for everybody.
+    /// Inserts a queue into the node's queue map.
     pub(crate) fn publish_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
         self.queues.insert(id, queue.clone());
         if let Some(peers) = self.peers() {
             peers.note_limits(&queue);
         }
-        // Last: one that was heard of and is not there counts as deleted.
+        // This must come last, because a known id without a registered queue counts as deleted.
         self.heard_of_queues_below(id.0 + 1);
     }
 
@@ -101,7 +107,7 @@ impl Engine {
             cluster.cancel_attached(id);
         }
         for parked in queue.gate.close(self, &queue) {
-            // As for messages that are routed to a queue that has just gone.
+            // Confirm them, like messages that are routed to a queue that has just been deleted.
             tell_parked(self, parked, Verdict::Stored);
         }
         match queue.lane {
@@ -111,10 +117,11 @@ impl Engine {
         }
     }
 
-    /// Drops those of these stores whose queue or delayed exchange was deleted without this node dropping them.
+    /// Drops those of `stores` whose queue or delayed exchange has been deleted without this node
+    /// dropping the store.
     pub(crate) fn drop_deleted_stores(&self, stores: Vec<StoreId>) {
         for store in stores {
-            // In this order: a queue is published before it counts as heard of.
+            // The order of the checks matters: a queue is registered before its id becomes known.
             let id = QueueId(store.0);
             if self.knows_of(id) && self.queue(id).is_none() {
                 self.storage.drop_store(store);
@@ -122,12 +129,12 @@ impl Engine {
         }
     }
 
-    /// Whether the queue's number was given out on this node's metadata.
+    /// Returns whether this node's metadata has already assigned the queue id.
     pub(crate) fn knows_of(&self, queue: QueueId) -> bool {
         queue.0 < self.queues_heard_of.load(Ordering::Acquire)
     }
 
-    /// None in particular, if it was deleted a moment ago.
+    /// Returns the current settings of a queue, or the defaults if it has just been deleted.
     pub(crate) fn settings_of(&self, queue: &Queue) -> Arc<QueueSettings> {
         if let Some(exchange) = &queue.holds_for {
             return Arc::new(delayed::settings(exchange));
@@ -139,7 +146,7 @@ impl Engine {
             .unwrap_or_default()
     }
 
-    /// The queues of a replica group.
+    /// Returns the queues of a replica group.
     pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<Queue>> {
         let mut queues = self.all_queues();
         queues.retain(|queue| queue.lane.group().map(stream_of) == Some(stream));

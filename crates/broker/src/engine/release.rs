@@ -1,5 +1,6 @@
-//! Moves parked messages into their queues when there is capacity, and rejects those that have waited
-//! too long.
+//! Moves parked messages into their queues when there is capacity, and rejects those that have
+//! waited too long. A *parked* message is one that admission control has not let into its queue
+//! yet.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
 impl Engine {
-    /// Enqueues the parked messages that fit now, and unblocks the channels that the queue no longer holds.
+    /// Enqueues the parked messages that fit now, and unblocks the channels that no longer wait for
+    /// the queue.
     pub(crate) fn release_parked(&self, queue: &Arc<Queue>) {
         let cluster = self.cluster();
         let leader = cluster
@@ -59,7 +61,7 @@ impl Engine {
             };
             let message = blob.again();
             let mut meta = parked.message.meta;
-            // The time that it waited counts towards the queue's own time to live.
+            // The time spent parked counts towards the queue's message TTL.
             let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
             meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
             parked.origin.departs();
@@ -92,7 +94,7 @@ impl Engine {
     }
 }
 
-/// Tells the publishers of messages that never left.
+/// Reports an outcome to the publishers of parked messages that will not be enqueued.
 pub(crate) fn tell_parked(engine: &Engine, parked: Vec<Parked>, verdict: Verdict) {
     let origins: Vec<Origin> = parked.into_iter().map(|parked| parked.origin).collect();
     for origin in &origins {

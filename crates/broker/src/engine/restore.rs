@@ -1,5 +1,5 @@
-//! Restores queues from checkpoints and logged batches, without running any queue rule. Recovery and
-//! the followers of a replica group use it.
+//! Restores queues from checkpoints and logged batches, without running any queue rule. Used by
+//! recovery and by the followers of a replica group.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::format::message_ref::{Batch, Content};
 use crate::queue::admission::Load;
 use crate::queue::{Queue, QueueState, resident};
 
-/// What the queue has in segments is left there until somebody needs it. Called before anybody can
-/// find the queue.
+/// Restores a queue from its checkpoint. Its segments are loaded only when they are needed. Must be
+/// called before the queue is registered.
 pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: Checkpoint) {
     if queue.lane.group().is_none() {
         return;
@@ -36,8 +36,11 @@ fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<Content>) {
     }
 }
 
-/// Takes a batch in without any rule: what it says was decided when it was written. `live` answers
-/// the queue that a command is about, unless it is gone or has the batch already.
+/// Replays a logged batch. No queue rule runs, because the batch records decisions that were made
+/// when it was written.
+///
+/// `live` returns the queue for an id, or `None` if the queue is deleted or already contains the
+/// batch.
 pub(crate) fn restore_batch(
     engine: &Engine,
     record: &ReplayedRecord,
@@ -56,7 +59,7 @@ pub(crate) fn restore_batch(
     });
     let commands = Commands::of(&record.payload).map_err(|fault| unreadable(&fault.to_string()))?;
     let mut publishes = 0;
-    // A batch is mostly about one queue: it is looked for once.
+    // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
     let mut live = |queue: u64| match &last {
         Some((found, answer)) if *found == queue => answer.clone(),
@@ -103,7 +106,8 @@ pub(crate) fn restore_batch(
                     };
                     queue.while_cold(|state| {
                         entry.expires_at = state.machine.expiry(meta.published_at, expiration);
-                        // Up to this very one: paged out, it is in a segment as well.
+                        // Load up to and including this id: if the message was paged out, it is in
+                        // a segment too.
                         state.take_in(id.0 + 1)?;
                         restore_entry(&queue, state, entry);
                         Ok::<_, StorageError>(())

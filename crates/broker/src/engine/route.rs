@@ -1,5 +1,9 @@
-//! Where a publish goes, resolved to live queues, and the way it gets in: staged with a group, or
-//! put into a transient queue at the end of the turn.
+//! [`Route`], a routing decision resolved to live queues, and the sending of a message along it.
+//!
+//! A message for durable or remote queues is staged once with each of their groups. A message for
+//! transient queues is added to a [`TransientBatch`] and enqueued at the end of the turn. A publish
+//! waits for one outcome from each group, one from each delayed exchange's store, and one for all
+//! transient queues together.
 
 use std::sync::Arc;
 
@@ -20,20 +24,20 @@ use crate::queue::admission::Load;
 use crate::queue::{Lane, Queue};
 use crate::stats::exchange::ExchangeTraffic;
 
-/// The queues of one routing decision, by the way they are reached.
+/// The targets of one routing decision, grouped by how they are reached.
 #[derive(Default)]
 pub(crate) struct Route {
-    /// Transient queues.
+    /// The transient queues.
     pub(super) inline: SmallVec<[Arc<Queue>; 2]>,
-    /// Queue ids by group.
+    /// The ids of the other queues, by group.
     groups: SmallVec<[(u32, SmallVec<[u64; 4]>); 2]>,
-    /// The queues behind those ids.
+    /// The queues that `groups` refers to.
     grouped: SmallVec<[Arc<Queue>; 2]>,
-    /// Stores of delayed exchanges, and for how many milliseconds the message stays there.
+    /// The stores of delayed exchanges, each with the delay in milliseconds.
     delays: SmallVec<[(Arc<Route>, u64); 1]>,
-    /// Addresses of direct replies. They give no verdict, and [`Route::send`] leaves them out.
+    /// Direct reply addresses. They produce no outcome, and [`Route::send`] skips them.
     replies: Vec<QueueName>,
-    /// The counters of the exchange that it begins at.
+    /// The counters of the exchange that the message was published to.
     exchange: Option<Arc<ExchangeTraffic>>,
 }
 
@@ -52,7 +56,7 @@ impl Route {
         route
     }
 
-    /// The live queues of a routing decision, and the stores that hold the message back.
+    /// Resolves a routing decision to live queues and to the stores of delayed exchanges.
     pub(crate) fn routed(engine: &Engine, vhost: &VhostName, routed: &Routed) -> Self {
         let queues = routed.queues.iter().filter_map(|id| engine.queue(*id));
         let mut route = Self::of(queues);
@@ -65,30 +69,31 @@ impl Route {
         route
     }
 
-    /// The route with the stores of another one: what is held back does not wait for queues.
+    /// Returns this route with the delay stores of `other`. A delayed message does not wait for the
+    /// admission control of queues.
     pub(crate) fn with_delays_of(self, other: &Route) -> Self {
         let delays = other.delays.clone();
         Self { delays, ..self }
     }
 
-    /// The route with the direct replies of another one.
+    /// Returns this route with the direct reply addresses of `other`.
     pub(crate) fn with_replies_of(self, other: &Route) -> Self {
         let replies = other.replies.clone();
         Self { replies, ..self }
     }
 
-    /// Whether the message is a direct reply, whatever queues get it as well.
+    /// Returns whether the message is a direct reply. It may go to queues as well.
     pub(crate) fn has_replies(&self) -> bool {
         !self.replies.is_empty()
     }
 
-    /// The memory that its direct reply addresses take.
+    /// Returns the memory used by the direct reply addresses.
     pub(crate) fn reply_bytes(&self) -> usize {
         let bytes = |name: &QueueName| 2 * size_of::<QueueName>() + name.as_str().len();
         self.replies.iter().map(bytes).sum()
     }
 
-    /// Hands the message to the clients that wait for it as a direct reply.
+    /// Delivers the message to its direct reply addresses.
     #[inline]
     pub(crate) fn send_replies(&self, engine: &Engine, message: &NewMessage<'_>) {
         if self.has_replies() {
@@ -96,7 +101,7 @@ impl Route {
         }
     }
 
-    /// As [`Route::send_replies`], unless an earlier attempt has sent them.
+    /// Like [`Route::send_replies`], unless an earlier attempt has already sent them.
     pub(crate) fn send_replies_once(
         &self,
         engine: &Engine,
@@ -109,7 +114,7 @@ impl Route {
         }
     }
 
-    /// The route as of publishes to an exchange that counts them.
+    /// Returns this route with the counters of the exchange that its publishes are counted for.
     pub(crate) fn through_exchange(self, exchange: Arc<ExchangeTraffic>) -> Self {
         Self {
             exchange: Some(exchange),
@@ -121,27 +126,28 @@ impl Route {
         self.exchange.as_ref()
     }
 
-    /// How many queues a message goes to.
+    /// Returns the number of target queues.
     pub(crate) fn copies(&self) -> u64 {
         (self.inline.len() + self.grouped.len()) as u64
     }
 
-    /// The queues that a message goes to.
+    /// Returns the target queues.
     pub(crate) fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.inline.iter().chain(&self.grouped)
     }
 
-    /// The ids of the queues and stores that a message goes to.
+    /// Returns the ids of the target queues and delay stores.
     pub(crate) fn targets(&self) -> Vec<QueueId> {
         let stores = self.delays.iter().flat_map(|(store, _)| store.queues());
         let targets = self.queues().chain(stores);
         targets.map(|target| target.id).collect()
     }
 
-    /// The targets that do not have a message yet, as routes with one verdict each.
+    /// Splits the targets that do not have the message yet into routes with one outcome each.
     ///
-    /// A verdict does not say which queue refused. So a queue that can refuse or hold a message by itself is a part of
-    /// its own; the others of a lane succeed or fail together, and share one copy.
+    /// An outcome does not say which queue refused the message. A queue that can refuse or park a
+    /// message on its own therefore gets a separate part. The other queues with the same driver
+    /// succeed or fail together, and share one copy.
     pub(crate) fn parts(&self, engine: &Engine, progress: &Progress) -> Vec<Arc<Route>> {
         let mut parts: Vec<Route> = Vec::new();
         let mut lanes: Vec<(Lane, Vec<Arc<Queue>>)> = Vec::new();
@@ -172,8 +178,8 @@ impl Route {
         parts.into_iter().map(Arc::new).collect()
     }
 
-    /// The names of the queues that a message goes to, also of those that live elsewhere, and its
-    /// direct reply addresses.
+    /// Returns the names of the target queues, including remote ones, and the direct reply
+    /// addresses.
     pub(crate) fn queue_names(&self, engine: &Engine) -> Vec<String> {
         let grouped = self.groups.iter().flat_map(|(_, queues)| queues);
         let grouped = grouped.filter_map(|id| engine.queue(QueueId(*id)));
@@ -184,14 +190,14 @@ impl Route {
             .collect()
     }
 
-    /// Whether a publish of so many bytes may pass without asking the gates of its queues.
+    /// Returns whether a publish of this size can skip the admission control of its queues.
     pub(crate) fn is_free(&self, engine: &Engine, body_bytes: usize) -> bool {
         !engine.flow.alarms.any()
             && !engine.flow.memory.must_look(body_bytes as u64)
             && self.queues().all(|queue| queue.gate.is_free())
     }
 
-    /// Lets a message of the broker's own into its queues, whatever they hold.
+    /// Admits a message that the broker publishes itself into its queues, however full they are.
     pub(crate) fn admit_internal(&self, engine: &Engine, message: &NewMessage<'_>) {
         if self.is_free(engine, message.body.len()) {
             return;
@@ -211,12 +217,12 @@ impl Route {
         }
     }
 
-    /// Whether nothing stores the message. It may still be a direct reply.
+    /// Returns whether no queue or store receives the message. It may still be a direct reply.
     pub(crate) fn is_empty(&self) -> bool {
         self.inline.is_empty() && self.groups.is_empty() && self.delays.is_empty()
     }
 
-    /// The group and its queues, if a message goes nowhere else.
+    /// Returns the group and its queue ids if that group is the route's only target.
     pub(crate) fn sole_group(&self) -> Option<(u32, &[u64])> {
         match &self.groups[..] {
             [(group, queues)]
@@ -228,13 +234,14 @@ impl Route {
         }
     }
 
-    /// How many verdicts a publish on this route waits for.
+    /// Returns the number of outcomes that a publish on this route waits for.
     pub(crate) fn verdicts(&self) -> u32 {
         let (groups, stores) = (self.groups.len() as u32, self.delays.len() as u32);
         groups + stores + u32::from(!self.inline.is_empty())
     }
 
-    /// Sends the message on its way; `origin` is asked once for each verdict to come.
+    /// Sends a message to all queues and delay stores. `origin` is called once for each expected
+    /// outcome.
     pub(crate) fn send(
         self: &Arc<Self>,
         engine: &Engine,
@@ -278,7 +285,8 @@ impl Route {
     }
 }
 
-/// Whether a queue has limits by which it refuses or holds a message that other queues of its lane take.
+/// Returns whether a queue has limits under which it may refuse or park a message that other queues
+/// with the same driver accept.
 fn can_refuse(engine: &Engine, queue: &Queue) -> bool {
     let settings = engine.settings_of(queue);
     let is_limited = settings.max_length.is_some() || settings.max_length_bytes.is_some();
@@ -289,7 +297,7 @@ fn can_refuse(engine: &Engine, queue: &Queue) -> bool {
     (is_limited && refuses) || !queue.gate.is_free()
 }
 
-/// The stores of the delayed exchanges that hold a message back.
+/// Returns the stores of the delayed exchanges that a message was routed to, each with its delay.
 fn delays(engine: &Engine, vhost: &VhostName, routed: &Routed) -> SmallVec<[(Arc<Route>, u64); 1]> {
     let metadata = engine.metadata.read();
     let Ok(vhost) = metadata.vhost(vhost) else {
@@ -303,7 +311,7 @@ fn delays(engine: &Engine, vhost: &VhostName, routed: &Routed) -> SmallVec<[(Arc
     delays.collect()
 }
 
-/// The message's own persistence as this kind of queue sees it.
+/// Returns whether a queue of this kind keeps a message with this persistence across a restart.
 // rabbitmq: quorum queues store every message, whatever its delivery mode.
 pub(crate) fn keeps(kind: QueueKind, persistent: bool) -> bool {
     kind == QueueKind::Quorum || persistent

@@ -1,4 +1,4 @@
-//! The routes that a channel has found lately. Emptied whenever the metadata changes.
+//! A channel's cache of recently used routes. It is cleared whenever the metadata changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,23 +18,24 @@ use crate::stats::exchange::ExchangeTraffic;
 
 type RoutesByKey = HashMap<Box<[u8]>, Arc<Route>>;
 
-/// Exchange and key are chosen by clients: std's hasher withstands floods.
+/// Routes by exchange and routing key. Clients choose both, so the maps use the standard hasher,
+/// which resists hash flooding.
 #[derive(Default)]
 pub(crate) struct RouteCache {
     version: u64,
     by_exchange: HashMap<Box<str>, RoutesByKey>,
     count: usize,
-    /// The last one that was found in the table or put there.
+    /// The route that was last found in the cache or inserted into it.
     last: Option<Arc<Route>>,
     last_counters: Option<(Box<str>, Arc<ExchangeTraffic>)>,
     routed: Routed,
 }
 
 impl RouteCache {
-    /// Where a message goes.
+    /// Returns the route of a message, from the cache if possible.
     ///
     /// # Errors
-    /// The exchange is missing or internal, or a carbon-copy header is no array.
+    /// The exchange is missing or internal, or a `CC` or `BCC` header is not an array.
     pub(crate) fn route(
         &mut self,
         engine: &Engine,
@@ -53,7 +54,7 @@ impl RouteCache {
         let extra_keys = match extra_keys {
             Ok(keys) => keys,
             Err(fault) => {
-                // A fault of the exchange is told first.
+                // An error about the exchange takes precedence.
                 let request = RouteRequest::publish(exchange, routing_key, &message);
                 self.find(engine, vhost, &request)?;
                 return Err(fault);
@@ -71,7 +72,8 @@ impl RouteCache {
             ..RouteRequest::publish(exchange, routing_key, &message)
         };
         let route = self.find(engine, vhost, &request)?;
-        // A queue is in the metadata a moment before it lives, and no new version tells of that.
+        // A queue appears in the metadata shortly before it is registered, and registering does not
+        // change the metadata version. A route that lacks such a queue must not be cached.
         let is_whole = route.copies() == self.routed.queues.len() as u64;
         if self.routed.cacheable && is_whole && extra_keys.is_empty() {
             self.remember(exchange, routing_key, &route);
@@ -79,15 +81,16 @@ impl RouteCache {
         Ok(route)
     }
 
-    /// Whether the route that was asked for last is that of all messages with its exchange and key.
+    /// Returns whether the route just returned by [`RouteCache::route`] is cached, and therefore
+    /// valid for all messages with the same exchange and key.
     pub(crate) fn is_remembered(&self, route: &Arc<Route>) -> bool {
         self.last
             .as_ref()
             .is_some_and(|last| Arc::ptr_eq(last, route))
     }
 
-    /// Exchanges that want to remember the message that was routed last. Allocates nothing when
-    /// there are none.
+    /// Takes the recent-history exchanges that the last routed message passed through. Does not
+    /// allocate if there are none.
     pub(crate) fn take_histories(&mut self) -> Vec<ExchangeName> {
         self.routed.histories.drain(..).collect()
     }
@@ -106,7 +109,7 @@ impl RouteCache {
         Ok(Arc::new(route.through_exchange(exchange)))
     }
 
-    /// The counters of an exchange; those of the last one are at hand.
+    /// Returns the counters of an exchange. Those of the last exchange are cached.
     fn counters(
         &mut self,
         engine: &Engine,

@@ -1,4 +1,4 @@
-//! Fixtures for the unit tests of this module and of those above it.
+//! Fixtures for the unit tests of `engine` and of the layers above it.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,14 +1,14 @@
-//! Queues that were deleted on condition that they were empty. What was on its way to one of them is refused: it came
-//! too late to prevent the deletion, and must not count as taken.
+//! Remembers the queues that were recently deleted with `if-empty`.
 //!
-//! Knows numbers of queues; not why a client deletes them.
+//! A message that was in flight to such a queue is rejected. It arrived too late to prevent the
+//! deletion, so it must not be confirmed as stored.
 
 use std::collections::VecDeque;
 
 use broker_core::metadata::QueueId;
 use parking_lot::Mutex;
 
-/// So many are remembered. A message is on its way for milliseconds.
+/// The number of queues that are remembered. A message is in flight for only milliseconds.
 const QUEUES_MAX: usize = 256;
 
 #[derive(Default)]

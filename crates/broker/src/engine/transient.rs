@@ -15,24 +15,26 @@ use crate::format::message_ref::Batch;
 use crate::log::completion::Origin;
 use crate::queue::{After, Arrivals};
 
-/// Messages for transient queues, gathered over one turn: one lock a queue, one copy a message.
+/// The messages of one turn for transient queues. Batching takes each queue's lock once and copies
+/// each message once.
 #[derive(Default)]
 pub(crate) struct InlineTurn {
     bytes: Vec<u8>,
     rows: Vec<InlineRow>,
-    /// Of each message.
+    /// The location of each message in `bytes`.
     blobs: Vec<BlobPlace>,
     origins: Vec<Origin>,
 }
 
-/// Messages that follow each other on one route, with the same meta.
+/// Consecutive messages with the same route and the same `EntryMeta`.
 struct InlineRow {
     route: Arc<Route>,
     meta: EntryMeta,
     messages: Range<usize>,
 }
 
-/// Bytes after which a turn is ended early, so that one stuck message pins no more than this.
+/// A batch is flushed early at this size, which bounds the memory that one unconsumed message can
+/// pin.
 const INLINE_TURN_BYTES_MAX: usize = 256 << 10;
 
 impl InlineTurn {
@@ -69,7 +71,7 @@ impl InlineTurn {
         self.bytes.len() >= INLINE_TURN_BYTES_MAX
     }
 
-    /// Puts the messages into their queues and tells their publishers.
+    /// Enqueues the messages and reports the outcomes to their publishers.
     pub(crate) fn end(&mut self, engine: &Engine) {
         if self.rows.is_empty() {
             return;

@@ -1,5 +1,5 @@
-//! Applies the tenant limits on unacknowledged deliveries to channels, and resumes the consumers that
-//! wait for them. `client::unacked_quota` keeps the counts.
+//! Applies the limits of users and vhosts on unacked deliveries to channels, and resumes the
+//! consumers that wait for quota. `client::unacked_quota` keeps the counts.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::client::connection_state::SessionShared;
 use crate::client::unacked_quota::{Counts, InHand, Waiter};
 use crate::queue::Queue;
 
-/// The place of a message that is being fetched.
+/// A quota slot reserved for a `basic.get` in progress. Dropping it releases the reservation.
 pub(crate) struct Fetching {
     engine: Arc<Engine>,
     holder: Arc<Holder>,
@@ -27,10 +27,10 @@ impl Drop for Fetching {
 }
 
 impl Engine {
-    /// Takes a place for a message that a channel wants to fetch.
+    /// Reserves a quota slot for a `basic.get`. Returns `None` if no slot is needed.
     ///
     /// # Errors
-    /// The user, or the vhost, has as much in hand as its limit allows.
+    /// The user or the vhost has reached its limit of unacked deliveries.
     pub(crate) fn fetching(
         self: &Arc<Self>,
         holder: &Arc<Holder>,
@@ -41,7 +41,8 @@ impl Engine {
         }
         let taken = holder.deliveries.lock().share.take();
         if let Err(full) = taken {
-            // The place that was given back may be the one that somebody else waits for.
+            // The failed attempt may have briefly taken a slot of the other quota, which a consumer
+            // may now be waiting for.
             self.room_in_hand(holder);
             return Err(full.refusal());
         }
@@ -56,21 +57,21 @@ impl Engine {
         }
     }
 
-    /// A channel has less in hand: consumers that waited for it go on. Not to be called under a
-    /// queue's lock.
+    /// Resumes the consumers that wait for a channel's quotas, after its unacked count has dropped.
+    /// Must not be called under a queue's lock.
     pub(crate) fn room_in_hand(&self, holder: &Holder) {
         self.wake_waiting(&self.counts_of(holder));
     }
 
-    /// Those who wait at these counts go on, where there is room.
+    /// Resumes the consumers that wait for these quotas, as far as there are free slots.
     pub(super) fn wake_waiting(&self, counts: &[Arc<InHand>]) {
         for count in counts {
             self.wake(count);
         }
     }
 
-    /// A delivery came for a consumer whose queue another node leads. At the limit the consumer is
-    /// paused there.
+    /// Checks the quotas after a delivery from a remote queue. If one is exhausted, the consumer is
+    /// paused at the queue's leader.
     pub(crate) fn took_from_away(
         &self,
         queue: &Arc<Queue>,
@@ -93,14 +94,14 @@ impl Engine {
         self.wake(full);
     }
 
-    /// A consumer that is gone waits no more.
+    /// Removes a cancelled consumer from the wait lists of its quotas.
     pub(crate) fn stop_waiting(&self, holder: &Holder, consumer: ConsumerId) {
         for count in &self.counts_of(holder) {
             count.forget(|waiter| waiter.consumer == consumer);
         }
     }
 
-    /// A channel that is gone has nothing in hand.
+    /// Releases the quota slots of a closed channel and resumes the consumers that wait for them.
     pub(super) fn empty_hands(&self, holder: &Holder) {
         let counts = holder.deliveries.lock().end_share();
         for count in &counts {
@@ -109,7 +110,7 @@ impl Engine {
         self.wake_waiting(&counts);
     }
 
-    /// A channel's deliveries are counted from here on, if somebody limits them.
+    /// Starts counting a new channel's deliveries if its user or vhost has a limit.
     pub(crate) fn count_in_hand(&self, holder: &Holder) {
         let SessionShared { options, .. } = &*holder.session;
         let is_limited = || {
@@ -117,14 +118,14 @@ impl Engine {
             let mut limits = metadata.unacked_limits(&options.user, &options.vhost);
             limits.next().is_some()
         };
-        // The node that a guest comes from counts for it.
+        // A remote channel is counted on its own node.
         if !holder.session.is_guest() && is_limited() {
             self.share_out(holder);
         }
     }
 
-    /// The limits of a user or a vhost have changed: its channels are counted anew, and consumers
-    /// that may go on do.
+    /// Handles a change to the limits of a user or vhost: recounts its channels, and resumes the
+    /// consumers that are now within the limit.
     pub(crate) fn in_hand_limits_changed(&self, tenant: &Tenant) {
         let limit = self.metadata.read().unacked_limit(tenant);
         if self.in_hand.limit_of(tenant) == limit {
@@ -147,7 +148,7 @@ impl Engine {
         }
     }
 
-    /// Puts a channel's deliveries into the counts that its user and vhost have now.
+    /// Assigns a channel's deliveries to the quotas that its user and vhost currently have.
     fn share_out(&self, holder: &Holder) {
         let SessionShared { options, .. } = &*holder.session;
         self.in_hand.assign(holder, || {

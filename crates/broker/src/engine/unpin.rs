@@ -1,8 +1,11 @@
-//! Messages that are held in memory only, and outlive the batch that they came in: each gets bytes of its
-//! own, so that a stuck message keeps nothing but itself.
+//! Frees batches that are pinned in memory by a few remaining messages.
 //!
-//! Knows batches and where their messages went; not why they are stuck. What is logged needs none of
-//! this: it leaves memory with its journal file.
+//! A queued message refers to the buffer of the batch that it arrived in, so one unconsumed message
+//! keeps the whole batch alive. [`Unpinner`] tracks the batches of messages that exist only in
+//! memory. Once a batch is old enough and a queue's remaining messages use at most half of it, each
+//! of them is copied into its own buffer.
+//!
+//! Persisted messages do not need this, because they leave memory with their journal file.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -16,13 +19,14 @@ use super::Engine;
 use crate::format::message_ref::{Batch, Content};
 use crate::queue::QueueState;
 
-/// A smaller batch is not worth looking after.
+/// Smaller batches are not worth tracking.
 const BATCH_BYTES_MIN: usize = 4 << 10;
-/// Batches that are looked after; of more, the oldest are left as they are.
+/// The most batches that are tracked. Beyond this, the oldest are no longer checked.
 const BATCHES_MAX: usize = 1 << 16;
-/// Batches looked at in one tick.
+/// The number of batches checked in one tick.
 const SLICE: usize = 64;
-/// Most messages leave sooner; then nothing has to be looked at.
+/// The age at which a batch is checked. Most messages are consumed sooner, and their batch then
+/// needs no work.
 const AGE_MIN_MS: u64 = 5_000;
 
 #[derive(Debug, Default)]
@@ -38,7 +42,8 @@ struct Watched {
 }
 
 impl Leftovers {
-    /// Messages of the batch entered a queue with these ids, and are in memory only.
+    /// Tracks a batch whose messages entered a queue with the ids `first` to `last` and exist only
+    /// in memory.
     pub(crate) fn note(
         &self,
         batch: &Arc<Batch>,
@@ -63,7 +68,7 @@ impl Leftovers {
         });
     }
 
-    /// Looks at some batches that are old enough.
+    /// Checks a bounded number of the batches that are due.
     pub(crate) fn sweep(&self, engine: &Engine, now: Timestamp) {
         for _ in 0..SLICE {
             let next = self.0.lock().pop_front_if(|next| next.due <= now);
@@ -77,7 +82,8 @@ impl Leftovers {
 }
 
 impl Watched {
-    /// Gives the survivors bytes of their own if they are few; answers whether to look again later.
+    /// Copies the remaining messages out of the batch if they use at most half of it. Returns
+    /// whether the batch must be checked again later.
     fn detach(&self, engine: &Engine) -> bool {
         let Some(batch) = self.batch.upgrade() else {
             return false;

@@ -1,5 +1,5 @@
-//! What the session's user may do, with the verdicts on publishing that a channel has asked for
-//! lately. They are dropped whenever the metadata changes.
+//! Permission and limit checks for a channel's user. The results of recent publish checks are
+//! cached until the metadata changes.
 
 use std::collections::HashMap;
 
@@ -21,21 +21,22 @@ pub(crate) struct Access {
     /// Permissions do not apply to the operator.
     is_operator: bool,
     version: u64,
-    /// Exchanges that may be published to. Clients choose the names: std's hasher withstands
-    /// floods.
+    /// The exchanges that the user may publish to. Clients choose the names, so the map uses the
+    /// standard hasher, which resists hash flooding.
     publishable: HashMap<Box<str>, Publishable>,
     last: Option<(Box<str>, Publishable)>,
-    /// The largest body that the user may publish here, and whose limit that is.
+    /// The largest body that the user may publish in this vhost, and the tenant that has this
+    /// limit.
     size_limit: Option<(Tenant, u64)>,
-    /// The rates that publishes are charged to.
+    /// The rate limits that publishes are charged to.
     paces: Vec<Pace>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Publishable {
-    /// With any key.
+    /// Any routing key is allowed.
     AnyKey,
-    /// The user has a topic permission: each key is looked at.
+    /// The user has a topic permission, so each routing key must be checked.
     KeysChecked,
 }
 
@@ -53,7 +54,7 @@ impl Access {
         }
     }
 
-    /// Whether the operation is permitted.
+    /// Checks that the user may perform the operation.
     pub(crate) fn check(&self, node: &Node, operation: &Operation<'_>) -> Result<(), Refusal> {
         if self.is_operator {
             return Ok(());
@@ -63,7 +64,7 @@ impl Access {
             .check_access(&self.user, &self.vhost, operation)
     }
 
-    /// Whether a binding key may be used with an exchange.
+    /// Checks the user's topic permission for a binding key on an exchange.
     pub(crate) fn check_binding_key(
         &self,
         node: &Node,
@@ -75,7 +76,7 @@ impl Access {
         metadata.check_topic_access(&self.user, &self.vhost, exchange, key, Permission::Read)
     }
 
-    /// Whether a message may be published.
+    /// Checks that the user may publish a message to this exchange with this key.
     pub(crate) fn check_publish(
         &mut self,
         node: &Node,
@@ -92,7 +93,7 @@ impl Access {
                 metadata.message_size_limit(&self.user, &self.vhost)
             };
             self.paces = node.paces(&self.user, &self.vhost)?;
-            // Last, so that a publish that a limit of 0 refuses is not the only one.
+            // Set last, so that a rate limit of 0 refuses every publish and not only the first.
             self.version = version;
         }
         match self.publishable(node, exchange)? {
@@ -101,7 +102,8 @@ impl Access {
         }
     }
 
-    /// Whether a body may be this large. To be asked after [`Access::check_publish`].
+    /// Checks a body size against the tenant limit. Call [`ChannelAccess::check_publish`] first,
+    /// which loads that limit.
     #[inline]
     pub(crate) fn check_size(&self, bytes: usize) -> Result<(), Refusal> {
         match &self.size_limit {
@@ -114,7 +116,7 @@ impl Access {
         }
     }
 
-    /// Charges a publish to the rates of its user and vhost.
+    /// Charges a publish to the rate limits of its user and vhost.
     #[inline]
     pub(crate) fn charge(&self, session: &SessionShared, body_bytes: usize) {
         if !self.paces.is_empty() {
@@ -167,12 +169,12 @@ impl Access {
         };
         check(key)?;
         let headers = properties.headers().ok().flatten().unwrap_or_default();
-        // A header that is no array is the router's to refuse.
+        // The router refuses a header that is not an array.
         let copies = carbon_copy_keys(&headers).unwrap_or_default();
         copies.into_iter().try_for_each(check)
     }
 
-    /// Whether the `user_id` property may name this user.
+    /// Checks that the user may set the `user_id` property to `claimed`.
     pub(crate) fn check_user_id(&self, node: &Node, claimed: &[u8]) -> Result<(), Refusal> {
         if self.is_operator {
             return Ok(());

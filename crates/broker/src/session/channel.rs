@@ -1,8 +1,9 @@
-//! A client's channel: what may be called on it, and the state that only its own calls change.
+//! [`Channel`]: the AMQP methods of a channel, and the state that only those methods change.
 //!
-//! Owned by the connection's task. Hot calls (publish, settle) never wait; their effects gather
-//! until [`Channel::end_turn`]. Cold calls end the turn first and wait until what was published
-//! before is in its queues, so that a client reads its own writes.
+//! A channel is owned by its connection's task. The frequent methods (publish, ack, nack, reject)
+//! never wait, and their effects are collected until [`Channel::end_turn`]. The methods that can
+//! wait, such as declarations and `basic.get`, first end the turn and wait until earlier publishes
+//! are in their queues, so that a client reads its own writes.
 
 mod consume;
 mod get;
@@ -47,45 +48,47 @@ pub use self::publish::Publish;
 pub use self::reserve::PlannedMove;
 pub use self::topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};
 
-/// How long a channel that ends waits for its acks in classic queues to be logged.
+/// How long a closing channel waits for its acks in classic queues to be logged.
 const LOGGED_WITHIN: Duration = Duration::from_millis(500);
 
-/// A channel of a session. Its owner must call [`Channel::close`] when it ends.
+/// An AMQP channel of a session. Its owner must call [`Channel::close`] when it ends.
 pub struct Channel {
     node: Node,
     holder: Arc<Holder>,
     mode: ChannelMode,
     access: Access,
     routes: RouteCache,
-    /// None before the first publish.
+    /// `None` before the first publish.
     precedent: Option<Box<publish_cache::Precedent>>,
-    /// Messages for a group of this turn.
+    /// This turn's messages for one group that are not staged yet.
     run: publish_batch::Run,
-    /// When something was published first in this turn.
+    /// The time of this turn's first publish.
     turn_time: Option<Timestamp>,
-    /// Messages for transient queues of this turn.
+    /// This turn's messages for transient queues.
     inline: InlineTurn,
-    /// Deliveries that ended in this turn, in order, with how.
+    /// This turn's settlements, in order.
     settles: Vec<(QueueId, EntryId, Settlement)>,
     resolved: Resolved<QueueId>,
     consumers: HashMap<ConsumerTag, (Arc<Queue>, ConsumerId)>,
-    /// The consumer of direct replies, and the name they are published to.
+    /// The tag of the direct reply consumer, and the name that its replies are published to.
     reply_consumer: Option<(ConsumerTag, QueueName)>,
     last_queue: Option<QueueName>,
     prefetch: Prefetch,
-    /// The client takes deliveries: it has not sent `channel.flow(false)`.
+    /// False while the client has paused deliveries with `channel.flow(false)`.
     flowing: bool,
     confirms_due: bool,
-    /// Cancels of the channel's own consumers wait until the turn ends.
+    /// Whether `basic.cancel` notifications for this channel's consumers are held back until the
+    /// turn ends.
     cancels_held: bool,
-    /// What was published in this turn, for the exchanges' counters.
+    /// This turn's publish counts, for the exchanges' counters.
     sending: Sending,
     transaction: Transaction<transaction::HeldPublish, QueueId>,
-    /// The contents of the publishes that the transaction holds, if there are any.
+    /// The contents of the publishes in the open transaction, if there are any.
     uncommitted: Option<Box<UncommittedStore>>,
-    /// What it has settled in replicated queues.
+    /// The channel's latest settlements in replicated queues.
     last_settles: LastSettles,
-    /// Whether it has settled something in a logged queue that only this node of a cluster has.
+    /// Whether the channel has settled a delivery of a durable classic queue on this node while in
+    /// a cluster.
     has_settled_locally: bool,
 }
 
@@ -119,19 +122,20 @@ impl Channel {
         }
     }
 
-    /// The channel's number on its connection.
+    /// Returns the channel's number on its connection.
     pub fn number(&self) -> u16 {
         self.holder.number
     }
 
-    /// Whether the client waits for nothing that this turn has gathered: its publishes are confirmed when the disk has
-    /// them, and it gets deliveries without its settlements.
+    /// Returns whether the client is unaffected if its work is processed slightly later. That is
+    /// the case if it published in this turn and its confirms have to wait for the disk anyway, and
+    /// if its consumers keep receiving deliveries without this turn's settlements.
     pub fn can_wait(&self) -> bool {
         let may_settle_later = self.settles.is_empty() || self.has_room_in_hand();
         !self.sending.is_empty() && self.unconfirmed() > 0 && may_settle_later
     }
 
-    /// Publishes that wait for a confirm.
+    /// Returns the number of publishes that wait for a confirm.
     pub fn unconfirmed(&self) -> u64 {
         match self.mode {
             ChannelMode::Confirm => self.holder.unconfirmed() + u64::from(self.run.count()),
@@ -139,15 +143,15 @@ impl Channel {
         }
     }
 
-    /// Whether the channel's consumers may get half of their prefetch and more before anything is settled.
+    /// Returns whether at least half of the prefetch window is free, or there is no prefetch limit.
     fn has_room_in_hand(&self) -> bool {
         let prefetch = usize::from(self.holder.facts.prefetch.load(Ordering::Relaxed));
         let in_hand = self.holder.deliveries.lock().unacked.len();
         prefetch == 0 || in_hand <= prefetch / 2
     }
 
-    /// Carries out what the calls of this turn have gathered. To be called when all frames of one
-    /// read were handled.
+    /// Executes the work that this turn's methods have collected. Call it after all frames of one
+    /// read have been handled.
     pub fn end_turn(&mut self) {
         self.turn_time = None;
         self.end_run();
@@ -160,7 +164,7 @@ impl Channel {
         }
     }
 
-    /// Ends the turn and gives back the room that turns have needed. For a client that has become quiet.
+    /// Ends the turn and frees the buffers that turns use. Call it when the client has become idle.
     pub fn rest(&mut self) {
         self.end_turn();
         self.inline = InlineTurn::default();
@@ -168,14 +172,15 @@ impl Channel {
         self.resolved = Resolved::new();
     }
 
-    /// Sends the confirms that this turn's calls have settled.
+    /// Sends the confirms that were decided during this turn.
     fn send_due_confirms(&mut self) {
         if std::mem::take(&mut self.confirms_due) {
             self.holder.send_confirms();
         }
     }
 
-    /// The time of all publishes of this turn, which never waits.
+    /// Returns the timestamp for all publishes of this turn. One is enough, because a turn never
+    /// waits.
     fn turn_time(&mut self) -> Timestamp {
         *self.turn_time.get_or_insert_with(clock::now)
     }
@@ -189,11 +194,11 @@ impl Channel {
         self.node.letters.all_landed().await;
     }
 
-    /// `confirm.select`.
+    /// Handles `confirm.select`.
     ///
     /// # Errors
     /// The channel is transactional.
-    // amqp: confirm.select; rabbitmq: a second one is answered again.
+    // amqp: confirm.select; rabbitmq: a repeated one is answered again.
     pub fn confirm_select(&mut self) -> Result<(), Refusal> {
         self.end_run();
         self.mode.select_confirm()?;
@@ -201,7 +206,7 @@ impl Channel {
         Ok(())
     }
 
-    /// `channel.flow` from the client: its deliveries pause or go on.
+    /// Handles `channel.flow` from the client, which pauses or resumes its deliveries.
     pub fn flow(&mut self, active: bool) {
         self.end_turn();
         self.flowing = active;
@@ -215,19 +220,20 @@ impl Channel {
         }
     }
 
-    /// Whoever ends a channel in order takes it that what was acknowledged is: the next leader must know, if this
+    /// Waits until the channel's settlements are logged. A client that closes a channel cleanly
+    /// assumes that its acks have taken effect, so the next leader must know of them even if this
     /// node dies a moment later.
     async fn log_settled(&mut self) {
         let (node, holder) = (&self.node, &self.holder);
         if self.has_settled_locally {
             node.groups.barrier(LOCAL_LANE, &node.pressure, holder);
-            // A full disk keeps nobody.
+            // The timeout keeps a full disk from blocking the close.
             let _ = timeout(LOGGED_WITHIN, holder.session.all_landed()).await;
         }
         node.log_settled(&self.last_settles).await;
     }
 
-    /// Ends the channel: its consumers leave, what it holds goes back.
+    /// Closes the channel: cancels its consumers and requeues its unacked deliveries.
     pub async fn close(mut self) {
         self.end_turn();
 

@@ -1,14 +1,14 @@
-//! Built-in exchanges that are doors to the broker: what is published to them is a word on a
-//! delivery that the client holds, and goes to no queue.
+//! Control exchanges: built-in exchanges through which a client sends the broker a command about
+//! one of its unacked deliveries. Their messages go to no queue.
 //!
-//! * `sluicemq.deadline` pushes the deadline of the delivery back: its timeout begins anew.
-//! * `sluicemq.reason` keeps the body as the application's reason for what it is about to do with
-//!   the delivery; a dead letter shows it.
+//! - `sluicemq.deadline` restarts the delivery's ack timeout.
+//! - `sluicemq.reason` stores the body as the application's reason for how it is about to settle
+//!   the delivery. The reason appears in the dead letter.
 //!
-//! Header `delivery-tag` names the delivery, header `channel` the channel of the same connection
-//! that it came on, without it the publishing one. Publishing needs the permission to write to an
-//! exchange of that name. It takes effect at once, also in a transaction. Who names a delivery
-//! that is not out any more gets the message back, if it is mandatory.
+//! The header `delivery-tag` identifies the delivery. The header `channel` identifies its channel
+//! on the same connection, and defaults to the publishing channel. Publishing needs write
+//! permission for an exchange of that name. The command takes effect at once, even in a
+//! transaction. If the delivery is no longer outstanding, a mandatory message is returned.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const PREFIX: &str = "sluicemq.";
 const CHANNEL_HEADER: &str = "channel";
 const TAG_HEADER: &str = "delivery-tag";
 
-/// A built-in exchange.
+/// One of the built-in control exchanges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Door {
     Deadline,
@@ -31,7 +31,7 @@ pub(crate) enum Door {
 }
 
 impl Door {
-    /// The door of this name.
+    /// Returns the control exchange with this name, if there is one.
     pub(crate) fn of(exchange: &str) -> Option<Self> {
         match exchange.strip_prefix(PREFIX)? {
             "deadline" => Some(Door::Deadline),
@@ -40,10 +40,10 @@ impl Door {
         }
     }
 
-    /// Does what the message asks for. Answers whether the delivery is still out.
+    /// Executes the command in a message. Returns whether the delivery is still outstanding.
     ///
     /// # Errors
-    /// A header is missing or no number, or the reason no text.
+    /// A header is missing or not a non-negative integer, or the reason is not valid UTF-8.
     pub(crate) fn publish(
         self,
         node: &Node,

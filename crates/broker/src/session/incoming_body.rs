@@ -1,8 +1,9 @@
-//! Message bodies that are being received, and their memory.
+//! Memory accounting and spilling for message bodies that are still being received.
 //!
-//! A body counts as its bytes arrive; announcing one costs nothing. Once the partial bodies of the
-//! node exceed their share of memory, further ones are written to a file until they are complete.
-//! So a body that has begun is always read to its end, and no publisher waits for another's body.
+//! A body is counted as its bytes arrive, so announcing one costs nothing. Once the node's partial
+//! bodies exceed their share of memory, further ones are written to a temporary file until they are
+//! complete. A body that has started is therefore always read to its end, and no publisher waits
+//! for another publisher's body.
 
 use std::fs::File;
 use std::io;
@@ -17,12 +18,13 @@ use super::node::Node;
 use crate::base::limits::{INCOMING_DISK_BYTES_MAX, INCOMING_EXEMPT_BYTES};
 use crate::client::connection_state::SessionShared;
 
-/// A complete body exists so many times while it is routed: as received, in its batch, and in the
-/// journal's write buffer.
+/// The number of copies of a complete body while it is routed: as received, in its batch, and in
+/// the journal's write buffer.
 const COPIES: u64 = 3;
-/// Those copies may take the process beyond its watermark by this part of it.
+/// Those copies may exceed the memory watermark by the watermark divided by this.
 const HEADROOM_PART: u64 = 4;
-/// A body that would take more waits for queues to page out, but for two seconds at most.
+/// A body that needs more headroom waits for queues to page out, for at most this many checks (two
+/// seconds).
 const HEADROOM_CHECKS_MAX: u32 = 100;
 const HEADROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -30,15 +32,15 @@ const HEADROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 pub struct IncomingBodies {
     node: Node,
     session: Arc<SessionShared>,
-    /// The bytes that count as this connection's memory.
+    /// The bytes currently charged to this connection's memory.
     memory_bytes: u64,
-    /// Exists while a body is in it, and has no name.
+    /// An unnamed temporary file, which exists only while it holds a body.
     file: Option<File>,
-    /// In the order of their offsets.
+    /// Sorted by offset.
     regions: Vec<Region>,
 }
 
-/// The place of one body in the file.
+/// The part of the file that is reserved for one body.
 struct Region {
     channel: u16,
     offset: u64,
@@ -69,7 +71,8 @@ impl IncomingBodies {
         }
     }
 
-    /// A body of this size is announced. During an alarm, a large one blocks its publisher at once.
+    /// Handles a content header that announces a body of this size. During an alarm, a large body
+    /// blocks its publisher at once.
     pub fn announced(&self, size: u64) {
         if Self::is_large(size) {
             self.node.flow.note_alarm(&self.session);
@@ -84,7 +87,7 @@ impl IncomingBodies {
         self.memory_bytes = bytes;
     }
 
-    /// Whether what the channel has received of its body belongs in the file.
+    /// Returns whether the part of the channel's body received so far must be written to the file.
     pub fn must_spill(&self, channel: u16) -> bool {
         let memory = &self.node.flow.memory;
         self.regions.iter().any(|region| region.channel == channel)
@@ -92,15 +95,16 @@ impl IncomingBodies {
                 && memory.ingest.used() > memory.buffer_share()
     }
 
-    /// The announced sizes of the bodies in the file.
+    /// Returns the sum of the announced sizes of the bodies in the file.
     pub fn spilled_bytes(&self) -> u64 {
         self.regions.iter().map(|region| region.size).sum()
     }
 
-    /// Appends the next part of the channel's body, which has `size` bytes in all, to the file.
+    /// Appends the next part of the channel's body to the file. `size` is the size of the whole
+    /// body.
     ///
     /// # Errors
-    /// The node's limit for such files is reached, or the disk cannot be written.
+    /// The node's limit for these files is reached, or the write fails.
     pub fn spill(&mut self, channel: u16, size: u64, part: &[u8]) -> Result<(), Refusal> {
         let on_disk = &self.node.flow.incoming_disk_bytes;
         if on_disk.load(Ordering::Relaxed) >= INCOMING_DISK_BYTES_MAX {
@@ -124,14 +128,14 @@ impl IncomingBodies {
         Ok(())
     }
 
-    /// Whether a complete body of this size needs [`IncomingBodies::begin_routing`].
+    /// Returns whether a complete body of this size needs [`IncomingBodies::begin_routing`].
     pub fn is_large(size: u64) -> bool {
         size > INCOMING_EXEMPT_BYTES
     }
 
-    /// Waits until a complete body may be loaded and copied, and counts it towards the bytes on
-    /// their way to the journal until the result is dropped. Without this, every thread could hold
-    /// several copies of a large message at once. Only the disk is waited for, never a client.
+    /// Waits until a complete body may be loaded and copied, and counts it towards the write
+    /// backlog until the result is dropped. Without this, every thread could hold several copies of
+    /// a large message at once. It waits only for the disk, never for a client.
     pub async fn begin_routing(&self, size: u64) -> RoutedBody {
         let (node, bytes) = (self.node.clone(), size as usize);
         node.pressure.reserve(bytes).await;
@@ -145,7 +149,7 @@ impl IncomingBodies {
         routed
     }
 
-    /// Whether the copies of a body fit into the process, or paging cannot make them fit.
+    /// Returns whether the copies of a body fit into memory, or paging out cannot make them fit.
     fn has_headroom_for(&self, size: u64) -> bool {
         let alarms = &self.node.flow.alarms;
         let Some(watermark) = alarms.memory_limit() else {
@@ -160,7 +164,7 @@ impl IncomingBodies {
             || !self.node.page_out_near_watermark(COPIES * size)
     }
 
-    /// Puts what the file has of the channel's body in front of its `last_part`.
+    /// Prepends the spilled part of the channel's body to `last_part`.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -178,7 +182,7 @@ impl IncomingBodies {
         read.map_err(unbuffered)
     }
 
-    /// Forgets what the file has of the channel's body.
+    /// Discards the spilled part of the channel's body.
     pub fn discard(&mut self, channel: u16) {
         for region in self
             .regions
@@ -202,7 +206,7 @@ impl Drop for IncomingBodies {
     }
 }
 
-/// Finds the channel's region, or gives it the first gap that is large enough.
+/// Returns the channel's region, allocating it in the first gap that is large enough if needed.
 fn region_for(regions: &mut Vec<Region>, channel: u16, size: u64) -> &mut Region {
     if let Some(at) = regions.iter().position(|region| region.channel == channel) {
         return &mut regions[at];
@@ -221,7 +225,8 @@ fn region_for(regions: &mut Vec<Region>, channel: u16, size: u64) -> &mut Region
     &mut regions[at]
 }
 
-/// The refusal of a message that fits neither in memory nor on disk.
+/// Logs an I/O error and returns the refusal for a message that can be buffered neither in memory
+/// nor on disk.
 pub(crate) fn unbuffered(error: io::Error) -> Refusal {
     tracing::error!(%error, "failed to buffer a message in the data directory; check its disk");
     Refusal::Broken {

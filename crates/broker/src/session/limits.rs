@@ -1,7 +1,7 @@
-//! Limits of users and vhosts while they are used: how many connections, channels and consumers they have.
+//! Enforces the limits of users and vhosts on connections, channels and consumers, and looks up
+//! their publish rate limits.
 //!
-//! Which limits there are is known to the metadata; here is counted, and only where a limit asks
-//! for it.
+//! The metadata stores the limits. This module counts the usage, and only when a limit applies.
 
 use std::num::NonZeroU64;
 
@@ -14,7 +14,8 @@ use crate::client::rate_limit::Pace;
 use crate::replication::gossip::tenant_usage::Open;
 
 impl Node {
-    /// Open connections of the vhost, and of the user; none where nobody limits them, for all are looked at.
+    /// Counts the open connections of the user and of the vhost. Returns zeros if neither has a
+    /// limit, because counting scans all connections.
     pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
         let (user, vhost) = (&options.user, &options.vhost);
         if !self.metadata.read().limits_connections(user, vhost) {
@@ -25,7 +26,7 @@ impl Node {
         open
     }
 
-    /// Whether the session may open one more channel.
+    /// Checks that the session may open another channel.
     pub(super) fn check_channel_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
         if !self.metadata.read().limits_channels(user, vhost) {
@@ -36,7 +37,7 @@ impl Node {
         self.metadata.read().check_channel(user, vhost, open)
     }
 
-    /// Whether the session may start one more consumer.
+    /// Checks that the session may start another consumer.
     pub(super) fn check_consumer_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
         if !self.metadata.read().limits_consumers(user, vhost) {
@@ -48,7 +49,7 @@ impl Node {
         self.metadata.read().check_consumer(user, vhost, running)
     }
 
-    /// Sums up what the sessions of a session's user, and those in its vhost, have.
+    /// Sums `count` over the local sessions of the same user, and over those in the same vhost.
     fn tenant_counts(
         &self,
         of: &SessionOptions,
@@ -67,7 +68,7 @@ impl Node {
         counts
     }
 
-    /// What a user, and all users of a vhost, have open on the other nodes.
+    /// Returns what the user and the vhost have open on the other nodes.
     fn remote_counts(
         &self,
         user: &UserName,
@@ -82,10 +83,10 @@ impl Node {
 }
 
 impl Node {
-    /// The rates that publishes of a user into a vhost are charged to.
+    /// Returns the rate limits that a user's publishes to a vhost are charged to.
     ///
     /// # Errors
-    /// A limit of 0.
+    /// One of the limits is 0.
     pub(crate) fn paces(&self, user: &UserName, vhost: &VhostName) -> Result<Vec<Pace>, Refusal> {
         let rates: Vec<_> = self.metadata.read().publish_rates(user, vhost).collect();
         let pace = |(what, holder, limit)| match NonZeroU64::new(limit) {

@@ -1,5 +1,5 @@
-//! The node as sessions and operators see it. Each method chooses between the engine alone and the
-//! cluster.
+//! [`Node`], the interface that sessions and operators use. Each method calls either the standalone
+//! engine or the cluster, so that callers need not distinguish them.
 
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
@@ -15,12 +15,12 @@ use crate::replication::options::ClusterOptions;
 
 /// A running node. Cheap to clone.
 ///
-/// It dereferences to its [`Engine`], so all that is the same with and without a cluster can be used
-/// directly.
+/// It dereferences to its [`Engine`], so everything that works the same with and without a cluster
+/// can be used directly.
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) engine: Arc<Engine>,
-    /// The cluster, if the node is part of one.
+    /// `None` on a standalone node.
     pub(crate) replication: Option<Arc<Replication>>,
 }
 
@@ -80,12 +80,13 @@ impl Node {
         }
     }
 
-    /// Changes the metadata. When this returns, no node of a majority serves without the change.
+    /// Applies a metadata change. After this returns, no node that is part of a majority serves
+    /// clients without the change.
     pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
         self.apply_as(change, None).await
     }
 
-    /// As [`Node::apply`], for a change that `author` asked for.
+    /// Like [`Node::apply`], for a change requested by `author`.
     pub(crate) async fn apply_as(
         &self,
         change: &MetadataChange,
@@ -97,7 +98,7 @@ impl Node {
         }
     }
 
-    /// Deletes the exclusive queues of a connection that ends.
+    /// Deletes the exclusive queues of a closing connection.
     pub(super) async fn end_connection(&self, connection: ConnectionId) {
         if let Err(refusal) = self
             .apply(&MetadataChange::EndConnection { connection })
@@ -111,35 +112,35 @@ impl Node {
         }
     }
 
-    /// The other nodes of the cluster.
+    /// Returns the other nodes of the cluster.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
         self.replication
             .as_deref()
             .map_or_else(Vec::new, Replication::other_nodes)
     }
 
-    /// Whether it is another node of the cluster, and cannot be reached.
+    /// Returns whether `node` is another node of the cluster and is unreachable.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
         self.replication
             .as_ref()
             .is_some_and(|replication| replication.is_gone(node))
     }
 
-    /// Whether the node serves although it may have missed metadata changes.
+    /// Returns whether the node is serving clients although it may have missed metadata changes.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.replication
             .as_deref()
             .is_some_and(Replication::is_cut_off)
     }
 
-    /// Whether what clients have asked by now must wait for [`Node::caught_up`].
+    /// Returns whether the client requests received so far must wait for [`Node::caught_up`].
     pub(crate) fn is_catching_up(&self) -> bool {
         self.replication
             .as_deref()
             .is_some_and(Replication::is_catching_up)
     }
 
-    /// Returns when the node is up to date or cut off.
+    /// Waits until the node is up to date or cut off.
     pub(crate) async fn caught_up(&self) {
         if let Some(replication) = &self.replication {
             replication.caught_up().await;

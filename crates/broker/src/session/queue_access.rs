@@ -1,4 +1,5 @@
-//! Operations on a queue, done on this node or through the cluster, depending on who leads the queue.
+//! Queue operations for channels. Each runs locally or is forwarded through the cluster, depending
+//! on which node leads the queue.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ impl Node {
         }
     }
 
-    /// Keeps a consumer's arguments for listings.
+    /// Stores a consumer's arguments for listings.
     pub(super) fn note_arguments(&self, queue: &Queue, consumer: ConsumerId, arguments: Table) {
         match &self.replication {
             Some(replication) => replication.note_arguments(queue, consumer, arguments),
@@ -40,7 +41,7 @@ impl Node {
         }
     }
 
-    /// Whether a consumer of this node still consumes from the queue.
+    /// Returns whether a local consumer is still subscribed to the queue.
     pub(super) fn has_consumer(&self, queue: &Queue, consumer: ConsumerId) -> bool {
         queue.has_consumer(consumer)
             || self
@@ -49,14 +50,16 @@ impl Node {
                 .is_some_and(|replication| replication.has_attachment(consumer))
     }
 
-    /// Waits for the deliveries that another node has sent to a consumer that is about to be cancelled.
+    /// Waits for the deliveries that another node has already sent to a consumer that is about to
+    /// be cancelled.
     pub(super) async fn await_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
         if let Some(replication) = &self.replication {
             replication.await_deliveries(queue, consumer).await;
         }
     }
 
-    /// Takes a message from the queue's leader. The outer `None` says that this node is the leader.
+    /// Runs `basic.get` at the queue's leader. The outer `None` means that this node is the leader,
+    /// and the inner one that the queue is empty.
     pub(super) async fn get_away(
         &self,
         queue: &Queue,
@@ -69,15 +72,15 @@ impl Node {
         }
     }
 
-    /// Records that `basic.get` has taken a message that needs no ack, in case the leader changes.
+    /// Records that `basic.get` has taken a message with `no_ack`, in case the leader changes.
     pub(super) fn taken_for_good(&self, queue: &Queue, entry: EntryId) {
         if let Some(replication) = &self.replication {
             replication.taken_for_good(queue, &[entry], None);
         }
     }
 
-    /// Ends deliveries of a channel. A cluster member remembers the settlements until they are in the
-    /// log, and notes the last of them in `last`.
+    /// Settles deliveries of a channel. A cluster member remembers the settlements until they are
+    /// in the log, and records the latest in `last`.
     pub(super) fn settle_deliveries(
         &self,
         queue: &Arc<Queue>,
@@ -102,15 +105,15 @@ impl Node {
         });
     }
 
-    /// Returns when the replicated logs have all that a channel has settled, or take too long.
+    /// Waits, with a timeout, until the replicated logs contain all settlements of a channel.
     pub(super) async fn log_settled(&self, last: &LastSettles) {
         if let Some(replication) = &self.replication {
             replication.log_settled(last).await;
         }
     }
 
-    /// Pushes the deadline of a delivery back. Returns whether the channel holds it, as far as this
-    /// node knows.
+    /// Restarts the ack timeout of a delivery. Returns whether the channel still holds the
+    /// delivery, as far as this node knows.
     pub(super) fn extend(&self, queue: &Arc<Queue>, holder: HolderId, entry: EntryId) -> bool {
         match &self.replication {
             Some(replication) if self.is_away(queue) => {
@@ -121,7 +124,7 @@ impl Node {
         }
     }
 
-    /// Keeps an application's reason for a delivery. Returns whether its queue learns of it.
+    /// Stores an application's reason for a delivery. Returns whether the reason reaches the queue.
     pub(super) fn note_reason(
         &self,
         queue: &Queue,
@@ -158,8 +161,9 @@ impl Node {
         }
     }
 
-    /// Deletes a queue by the counts that it has now, whatever the deletion says of them. Returns how
-    /// many messages were ready. Once its conditions are found to hold, the queue accepts no consumer.
+    /// Deletes a queue. The conditions are checked against the queue's current counts, which
+    /// replace those in `deletion`. Once the conditions are found to hold, the queue accepts no new
+    /// consumer. Returns the number of ready messages.
     pub(crate) async fn delete_queue(
         &self,
         queue: &Queue,
@@ -172,7 +176,7 @@ impl Node {
             None => Some(queue.declared_counts()),
         };
         let Some((ready, consumers)) = counts else {
-            // It is gone, and the name may be another's by now.
+            // The queue is already deleted, and its name may now belong to another queue.
             return Ok(0);
         };
         (deletion.ready, deletion.consumers) = (ready, consumers);

@@ -1,4 +1,4 @@
-//! Taking messages: qos, consume, cancel.
+//! Consumers: `basic.qos`, `basic.consume` and `basic.cancel`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,27 +15,27 @@ use crate::engine::direct_reply::ReplyName;
 use crate::queue::{After, Queue};
 use crate::replication::rpc::CallError;
 
-/// `basic.consume`.
+/// The arguments of `basic.consume`.
 #[derive(Clone, Debug)]
 pub struct Consume {
-    /// Queue; empty for the last one declared on the channel.
+    /// The queue. Empty means the last one declared on the channel.
     pub queue: QueueName,
-    /// Tag; empty for one that the broker makes.
+    /// The consumer tag. If it is empty, the broker generates one.
     pub consumer_tag: ConsumerTag,
-    /// Deliveries count as acknowledged when they are sent.
+    /// Whether deliveries count as acknowledged when they are sent.
     pub no_ack: bool,
-    /// The only consumer of the queue.
+    /// Whether this must be the queue's only consumer.
     pub exclusive: bool,
-    /// Arguments.
+    /// Optional arguments, such as `x-priority`.
     pub arguments: Table,
 }
 
 impl Channel {
-    /// `basic.qos`: applies to consumers that start later.
+    /// Handles `basic.qos`. The limit applies to consumers that start later.
     ///
     /// # Errors
-    /// A prefetch size is not implemented.
-    // rabbitmq: global is taken as per consumer.
+    /// `prefetch_size` is not 0, which is not implemented.
+    // rabbitmq: a global limit is applied per consumer.
     pub fn qos(&mut self, prefetch_size: u32, prefetch_count: u16) -> Result<(), Refusal> {
         self.prefetch.set(prefetch_size, prefetch_count)?;
         self.holder
@@ -45,11 +45,12 @@ impl Channel {
         Ok(())
     }
 
-    /// `basic.consume`. The consumer is silent until [`Channel::start_consumer`], so that the
-    /// answer can be written before its first delivery.
+    /// Handles `basic.consume`. The consumer gets no deliveries until [`Channel::start_consumer`],
+    /// so that `consume-ok` can be written first.
     ///
     /// # Errors
-    /// Not permitted, missing, locked, in exclusive use, a tag in use or a bad argument.
+    /// Access is refused, the queue is missing, locked or in exclusive use, the tag is in use, or
+    /// an argument is invalid.
     pub async fn consume(&mut self, consume: Consume) -> Result<ConsumerTag, Refusal> {
         self.settle_down().await;
         let queue = self.named(consume.queue)?;
@@ -120,7 +121,8 @@ impl Channel {
         Ok(tag)
     }
 
-    /// Before the first delivery of a durable queue the log must know that there are deliveries.
+    /// Waits until the queue's delivery watermark is in the log. A durable queue must log that it
+    /// has deliveries before it makes the first one.
     pub(super) async fn mark_first(&mut self, queue: &Queue) {
         if let Some(group) = queue.wants_first_mark(&self.node) {
             self.node
@@ -130,7 +132,7 @@ impl Channel {
         }
     }
 
-    /// The channel wants direct replies.
+    /// Starts the channel's direct reply consumer.
     // rabbitmq docs: direct reply-to
     fn consume_replies(&mut self, tag: ConsumerTag, no_ack: bool) -> Result<ConsumerTag, Refusal> {
         if !no_ack {
@@ -145,14 +147,14 @@ impl Channel {
         Ok(tag)
     }
 
-    /// Later replies are dropped.
+    /// Cancels the direct reply consumer, if any. Later replies are dropped.
     pub(super) fn stop_replies(&mut self) {
         if let Some((_, name)) = self.reply_consumer.take() {
             self.node.replies.close(&name);
         }
     }
 
-    /// Deliveries to the consumer begin.
+    /// Starts deliveries to a consumer that [`Channel::consume`] has created.
     pub fn start_consumer(&mut self, tag: &ConsumerTag) {
         if let Some((queue, consumer)) = self.consumers.get(tag) {
             let session = &self.holder.session;
@@ -161,7 +163,8 @@ impl Channel {
         }
     }
 
-    /// `basic.cancel`. What the consumer holds stays with the channel; an unknown tag is no error.
+    /// Handles `basic.cancel`. The consumer's unacked deliveries stay with the channel. An unknown
+    /// tag is not an error.
     pub async fn cancel(&mut self, tag: &str) {
         self.settle_down().await;
         if self
@@ -183,7 +186,7 @@ impl Channel {
         }
     }
 
-    /// Cancels the consumers of queues that the user may not read any more, and tells the client.
+    /// Cancels the consumers of queues that the user may no longer read, and notifies the client.
     // rabbitmq: update-secret
     pub async fn drop_unreadable(&mut self) {
         let may_read = |queue: &Queue| {
@@ -211,7 +214,8 @@ pub(super) fn call_refusal(error: CallError, queue: &Arc<Queue>) -> Refusal {
     }
 }
 
-/// The queue's fault with the words' parts that only the shell knows.
+/// Converts a queue's error to a refusal, adding the queue and vhost names that the state machine
+/// does not know.
 pub(super) fn refusal(fault: QueueFault, queue: &Arc<Queue>) -> Refusal {
     let (name, vhost) = (queue.name.clone(), queue.vhost.clone());
     match fault {

@@ -1,4 +1,4 @@
-//! `basic.get`.
+//! `basic.get`, for local and remote queues.
 
 use broker_core::permission::Operation;
 use broker_core::{QueueName, Refusal};
@@ -16,21 +16,21 @@ use crate::queue::{After, Queue};
 use crate::replication::proxy::queue_ops::RemoteGot;
 use crate::stats::traffic::QueueTraffic;
 
-/// A message taken by `basic.get`.
+/// A message returned by `basic.get`.
 #[derive(Debug)]
 pub struct GotMessage {
-    /// Number of the delivery on its channel.
+    /// The delivery tag on its channel.
     pub delivery_tag: u64,
-    /// Whether it was handed out before.
+    /// Whether the message has been delivered before.
     pub redelivered: bool,
-    /// Messages still ready.
+    /// The number of ready messages left in the queue.
     pub message_count: u32,
     loaded: LoadedBlob,
     properties: Option<Vec<u8>>,
 }
 
 impl GotMessage {
-    /// The message; `None` if what is stored is damaged.
+    /// Calls `f` with the message. Returns `None` if the stored message is damaged.
     pub fn with_view<R>(&self, f: impl FnOnce(MessageView<'_>) -> R) -> Option<R> {
         let blob: Blob<'_> = self.loaded.blob()?;
         let mut view = blob.view(self.loaded.owner());
@@ -42,10 +42,10 @@ impl GotMessage {
 }
 
 impl Channel {
-    /// `basic.get`.
+    /// Handles `basic.get`. Returns `None` if the queue is empty.
     ///
     /// # Errors
-    /// Not permitted, missing, locked, or the queue does not serve single messages.
+    /// Access is refused, or the queue is missing, locked or does not support `basic.get`.
     pub async fn get(
         &mut self,
         queue: QueueName,
@@ -64,11 +64,11 @@ impl Channel {
             return Err(Refusal::VolatileQueueGet { queue, vhost });
         }
         let queue = self.live(&*self.open_queue(&queue)?)?;
-        // Else those who poll would keep the log busy.
+        // Skip this for an empty replicated queue, or polling clients would keep the log busy.
         if !queue.lane.is_replicated() || queue.counts().ready > 0 {
             self.mark_first(&queue).await;
         }
-        // Given back at the end, when the message counts itself or there is none.
+        // Released on return. By then the message is counted as unacked, or there is none.
         let _place = self.node.engine.fetching(&self.holder, no_ack)?;
         if self.node.is_away(&queue) || self.node.withholds(queue.lane) {
             let got = self.node.get_away(&queue, &self.holder, no_ack).await;
@@ -117,7 +117,7 @@ impl Channel {
         Ok(Some(got))
     }
 
-    /// A message that came from a queue of another node.
+    /// Records the delivery of a message that was fetched from a remote queue.
     fn got_away(&mut self, queue: &Queue, got: RemoteGot, no_ack: bool) -> GotMessage {
         let RemoteGot {
             entry,
@@ -147,7 +147,7 @@ impl Channel {
         got
     }
 
-    /// Tells the firehose of a message that was taken.
+    /// Publishes a firehose copy of a fetched message, if its vhost is traced.
     fn tell_taken(&self, queue: &Queue, got: &GotMessage) {
         let (node, holder) = (&self.node, &self.holder);
         if !node.firehose.runs_in(&queue.vhost) {

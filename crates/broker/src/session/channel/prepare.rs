@@ -20,7 +20,7 @@ use crate::session::control_exchange::Door;
 use crate::session::node::Node;
 
 impl Channel {
-    /// Checks a publish and finds its route.
+    /// Validates a publish and finds its route. A publish to a control exchange is executed here.
     #[inline(never)]
     pub(super) fn prepare(
         &mut self,
@@ -48,8 +48,8 @@ impl Channel {
                 properties,
             ),
         };
-        // rabbitmq: of several faults the exchange's is told, then that of reply_to, of the
-        // expiration, of the copies, and of user_id.
+        // rabbitmq: if there are several errors, the order of precedence is the exchange,
+        // `reply_to`, the expiration, the `CC` and `BCC` headers, and `user_id`.
         let route = match route {
             Err(fault) if !matches!(fault, Refusal::InvalidCarbonCopy { .. }) => return Err(fault),
             route => route,
@@ -81,10 +81,11 @@ impl Channel {
         })
     }
 
-    /// Refuses a key that cannot be stored. Returns its escaped form, if that is what is stored.
+    /// Refuses a routing key that cannot be stored. Returns its escaped form if it must be stored
+    /// that way.
     #[inline]
     fn check_key(&self, key: &[u8]) -> Result<Option<Box<str>>, Refusal> {
-        // Only the HTTP API can send a longer one.
+        // Only the HTTP API can send a longer key.
         if key.len() > SHORT_STRING_BYTES_MAX {
             return Err(Refusal::NameTooLong {
                 what: "routing key".into(),
@@ -100,7 +101,8 @@ impl Channel {
         }
     }
 
-    /// Refuses a request for direct replies from a channel that does not take them.
+    /// Returns whether the publish requests direct replies. Refuses it if the channel has no direct
+    /// reply consumer.
     fn check_reply_to(&self, reply_to: Option<&[u8]>) -> Result<bool, Refusal> {
         let wants_replies = reply_to == Some(REPLY_QUEUE.as_bytes());
         if wants_replies && self.reply_consumer.is_none() {
@@ -109,7 +111,7 @@ impl Channel {
         Ok(wants_replies)
     }
 
-    /// The property block with the name that replies are to be published to.
+    /// Returns the property block with `reply_to` set to the channel's generated reply name.
     fn with_reply_name(&self, properties: Properties<'_>) -> Vec<u8> {
         let builder = PropertiesBuilder::from(properties);
         match &self.reply_consumer {
@@ -119,37 +121,38 @@ impl Channel {
     }
 }
 
-/// Whether a publish is for one queue by name, and has found it: no declaration or binding can add another.
+/// Returns whether a publish addresses one queue by name and has found it. No declaration or
+/// binding can add a target to such a route.
 fn names_its_queue(publish: &Publish<'_>, route: &Route) -> bool {
     let properties = Properties::trusted(publish.properties);
     let is_found = !route.is_empty() || route.has_replies();
     publish.exchange.is_empty() && is_found && !has_carbon_copies(properties)
 }
 
-/// A publish that passed its checks.
+/// A publish that has been validated and routed.
 #[derive(Clone, Default)]
 pub(super) struct Prepared {
     persistent: bool,
     priority: Option<u8>,
     expiration: Option<Millis>,
     pub(super) route: Arc<Route>,
-    /// Recent-history exchanges on its way.
+    /// The recent-history exchanges that it passed through.
     pub(super) histories: Vec<ExchangeName>,
-    /// The property block where the broker had to put in the name for direct replies.
+    /// The rewritten property block, if the broker had to insert the direct reply name.
     pub(super) properties: Option<Vec<u8>>,
-    /// Whether there are blind copies, which no consumer may see.
+    /// Whether it has a `BCC` header, which consumers must not see.
     has_bcc: bool,
-    /// Whether changes that the node has missed might route it otherwise.
+    /// Whether metadata changes that the node has missed might route it differently.
     pub(super) is_unsure: bool,
     /// Whether it counts as routed without a queue: a direct reply, or a message that a control
     /// exchange accepted.
     pub(super) is_taken: bool,
-    /// The form in which the routing key is stored, if that is not the key itself.
+    /// The form in which the routing key is stored, if that differs from the key itself.
     escaped_key: Option<Box<str>>,
 }
 
 impl Prepared {
-    /// Forgets queues that were deleted since its route was found.
+    /// Removes the queues that have been deleted since it was routed.
     pub(super) fn forget_deleted(&mut self, node: &Node) {
         let is_live = |queue: &&Arc<Queue>| node.queue(queue.id).is_some();
         if self.route.queues().all(|queue| is_live(&queue)) {
@@ -165,8 +168,8 @@ impl Prepared {
         });
     }
 
-    /// One publish for each part of its route that does not have the message yet. One without a route stays whole, so
-    /// that it is returned.
+    /// Splits it into one publish for each part of its route that does not have the message yet. An
+    /// unroutable publish is kept whole, so that it is returned.
     pub(super) fn split(mut self, node: &Node, progress: &mut Progress) -> Vec<Self> {
         let mut histories = std::mem::take(&mut self.histories);
         if progress.in_histories {
@@ -188,12 +191,13 @@ impl Prepared {
         parts.collect()
     }
 
-    /// Whether a message of this size passes all its queues' gates without a check.
+    /// Returns whether a message of this size can skip the admission control of all its queues.
     pub(super) fn is_free(&self, node: &Node, body_bytes: usize) -> bool {
         self.route.is_free(node, body_bytes)
     }
 
-    /// The memory that it keeps alive. A route counts unless it is that of the `previous` publish.
+    /// Returns the heap memory that it keeps alive. Its route is not counted if the `previous`
+    /// publish shares it.
     pub(super) fn heap_bytes(&self, previous: Option<&Self>) -> usize {
         let is_shared = previous.is_some_and(|previous| Arc::ptr_eq(&previous.route, &self.route));
         let route_bytes = match is_shared {
@@ -210,12 +214,12 @@ impl Prepared {
             + self.properties.as_ref().map_or(0, Vec::len)
     }
 
-    /// The ids of the queues and stores that it goes to.
+    /// Returns the ids of its target queues and delay stores.
     pub(super) fn targets(&self) -> Vec<QueueId> {
         self.route.targets()
     }
 
-    /// The message as it is stored.
+    /// Returns the message in the form in which it is stored.
     pub(super) fn message<'a>(&'a self, publish: &Publish<'a>) -> NewMessage<'a> {
         NewMessage {
             exchange: publish.exchange,
@@ -228,7 +232,8 @@ impl Prepared {
         }
     }
 
-    /// The group and its queues, if all that has to be done with the message is to stage it there.
+    /// Returns the group and its queue ids if the message only needs to be staged there, and can
+    /// therefore join the channel's publish batch.
     pub(super) fn group_of_run(&self, node: &Node, body_bytes: usize) -> Option<(u32, &[u64])> {
         let group = self.route.sole_group()?;
         let is_plain =
@@ -236,7 +241,7 @@ impl Prepared {
         (is_plain && self.route.is_free(node, body_bytes)).then_some(group)
     }
 
-    /// What queues must know of the message when it is sent at `now`.
+    /// Returns the attributes that queues need for the message when it is sent at `now`.
     pub(super) fn meta(&self, now: Timestamp) -> EntryMeta {
         EntryMeta {
             persistent: self.persistent,

@@ -1,4 +1,13 @@
-//! Publishing: the hot path from a client's message to its queues.
+//! `basic.publish`: the hot path from a client's message to its queues.
+//!
+//! A publish is validated and routed (`prepare`), unless it matches the previous one
+//! (`publish_cache`). It then takes one of three paths:
+//!
+//! - In a transaction, it is buffered until the commit.
+//! - If it is small and only has to be staged with one group, it joins the channel's batch
+//!   (`publish_batch`).
+//! - Otherwise [`Channel::send`] sends it by itself. That handles returns, direct replies,
+//!   transient queues and admission control.
 
 use std::ptr;
 use std::sync::Arc;
@@ -23,31 +32,32 @@ use crate::log::completion::{CommitReceipt, Origin};
 /// A message as a client publishes it.
 #[derive(Clone, Copy, Debug)]
 pub struct Publish<'a> {
-    /// Target exchange; empty for the default one.
+    /// The target exchange. Empty means the default exchange.
     pub exchange: &'a str,
-    /// Routing key: any bytes, at most 255.
+    /// The routing key: up to 255 arbitrary bytes.
     pub routing_key: &'a [u8],
-    /// Return it when no queue takes it.
+    /// Whether to return the message if it is unroutable.
     pub mandatory: bool,
-    /// Refused: not implemented.
+    /// Not implemented. A publish with this flag is refused.
     pub immediate: bool,
-    /// Raw property block, validated.
+    /// The raw property block, which the caller has validated.
     pub properties: &'a [u8],
-    /// The body.
+    /// The message body.
     pub body: &'a [u8],
 }
 
 impl Channel {
-    /// `basic.publish`. The message is on its way when this returns; a confirm tells when it is
-    /// safe.
+    /// Handles `basic.publish`. This does not wait for the message to be stored. A publisher
+    /// confirm reports when it is safe.
     ///
     /// # Errors
-    /// The exchange is missing, internal or closed to the user, or a property is not acceptable.
+    /// The exchange is missing or internal, the user may not publish to it, or a property is
+    /// invalid.
     pub fn publish(&mut self, publish: Publish<'_>) -> Result<(), Refusal> {
         self.publish_row(publish, || None)
     }
 
-    /// Checks a publish whose body of this size is still to be received.
+    /// Checks a publish before its body of this size has been received.
     ///
     /// # Errors
     /// The user may not publish it.
@@ -64,11 +74,13 @@ impl Channel {
         self.access.check_size(body_bytes)
     }
 
-    /// The same, and then for each content that `more` has: publishes that differ from the first in nothing else, and
-    /// that have all come by now.
+    /// Publishes `first` like [`Channel::publish`], and then one message for each content that
+    /// `more` returns. Those publishes must differ from the first only in their content, and must
+    /// all have been received already.
     ///
     /// # Errors
-    /// As [`Channel::publish`]; those before the refused one count, and `more` is not asked again.
+    /// The same as for [`Channel::publish`]. The publishes before the refused one take effect, and
+    /// `more` is not called again.
     pub fn publish_row<'a>(
         &mut self,
         first: Publish<'a>,
@@ -77,7 +89,7 @@ impl Channel {
         if first.immediate {
             return Err(Refusal::ImmediateNotSupported);
         }
-        // A refusal ends the channel, which needs no precedent then.
+        // The cache is not put back after a refusal, because that closes the channel.
         let mut precedent = self.precedent.take().unwrap_or_default();
         let mut publish = first;
         loop {
@@ -97,8 +109,11 @@ impl Channel {
         Ok(())
     }
 
-    /// Takes those behind a publish with these properties that go the very same way, into the same run; answers the
-    /// first that does not. What was found of metadata, alarms and gates is true of a moment at which they had come.
+    /// Adds the following publishes to the batch as long as they take exactly the same path as the
+    /// one just added. Returns the first that does not.
+    ///
+    /// Metadata, alarms and admission control are not checked again. This is safe because all of
+    /// these publishes had already been received when they were checked for the first one.
     #[inline(always)]
     fn take_alike<'a>(
         &mut self,
@@ -129,10 +144,11 @@ impl Channel {
         other
     }
 
-    /// Makes the precedent one for this publish, if it is not.
+    /// Validates and routes a publish, unless the cache matches it. Afterwards the cache holds its
+    /// result.
     #[inline(always)]
     fn judge(&mut self, publish: &Publish<'_>, precedent: &mut Precedent) -> Result<(), Refusal> {
-        // Both are asked before the route is: they may change in between.
+        // Read both before routing, because they may change in the meantime.
         let (is_cut_off, version) = (self.node.is_cut_off(), self.node.metadata.version());
         if !is_cut_off && precedent.covers(publish, version) {
             return self.access.check_size(publish.body.len());
@@ -145,7 +161,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Takes a publish that passed its checks. Answers where it lies in the run, if nothing else had to be done with it.
+    /// Accepts a validated publish. Returns its position in the channel's batch if adding it there
+    /// was all that it needed.
     #[inline(always)]
     fn take(
         &mut self,
@@ -171,7 +188,7 @@ impl Channel {
         Ok((!is_traced).then_some(put))
     }
 
-    /// Takes a publish that passed its checks, outside of runs and transactions.
+    /// Accepts a validated publish, bypassing the channel's batch and any transaction.
     pub(super) fn take_singly(&mut self, publish: &Publish<'_>, prepared: &Prepared) {
         let session = &self.holder.session;
         self.access.charge(session, publish.body.len());
@@ -181,8 +198,8 @@ impl Channel {
         self.send(publish, prepared, None);
     }
 
-    /// Tells the firehose of a publish.
-    // rabbitmq: one of a transaction is told when it comes, not at the commit.
+    /// Publishes a firehose copy of a publish.
+    // rabbitmq: a publish in a transaction is traced when it arrives, not at the commit.
     #[cold]
     fn tell_published(&self, publish: &Publish<'_>, prepared: &Prepared) {
         let owner = bytes::Bytes::copy_from_slice(publish.body);
@@ -198,7 +215,7 @@ impl Channel {
         firehose::publish(&self.node, &self.holder.session.options.vhost, copy);
     }
 
-    /// Recent-history exchanges on the way keep a copy.
+    /// Adds the message to the recent-history exchanges that it passed through.
     fn remember(&self, message: &NewMessage<'_>, histories: &[ExchangeName]) {
         let vhost = &self.holder.session.options.vhost;
         for exchange in histories {
@@ -208,8 +225,9 @@ impl Channel {
         }
     }
 
-    /// Sends a checked publish on its way; one of a commit tells the receipt what became of it.
-    /// Its time begins here, so that one in a transaction lives from the commit on.
+    /// Sends a validated publish to its targets. A publish that is part of a commit reports its
+    /// outcome to `receipt`. The message's TTL starts here, so in a transaction it starts at the
+    /// commit.
     pub(super) fn send(
         &mut self,
         publish: &Publish<'_>,
@@ -235,7 +253,7 @@ impl Channel {
             if !route.is_empty() {
                 return self.send_gated(publish, prepared, &message, receipt);
             }
-            // rabbitmq: whoever publishes is blocked, wherever the message goes.
+            // rabbitmq: an alarm blocks every publisher, wherever its message goes.
             self.node.flow.note_alarm(&self.holder.session);
         }
         let verdicts = route.verdicts();
@@ -243,8 +261,8 @@ impl Channel {
             (self.mode == ChannelMode::Confirm).then(|| self.holder.number_publish(verdicts));
         if verdicts == 0 {
             self.confirms_due |= number.is_some();
-            // Clients that match returns with confirms take the ack behind a return for that message's:
-            // it is not gathered with others.
+            // Clients that match returns with confirms assume that the ack after a return belongs
+            // to that message, so it must not be merged with other acks.
             if returned {
                 self.send_due_confirms();
             }
@@ -258,7 +276,8 @@ impl Channel {
         self.end_full_turn();
     }
 
-    /// The message may be for a queue that this node has not heard of: its publisher must not hear that all is well.
+    /// Rejects a publish whose route may be stale. The message may be meant for a queue that this
+    /// node does not know yet, so its publisher must not get a positive confirm.
     #[cold]
     fn refuse_unsure(&mut self, receipt: Option<&Arc<CommitReceipt>>) {
         let holder = &self.holder;
@@ -282,7 +301,7 @@ impl Channel {
     // rabbitmq: the return comes before the confirm.
     fn return_unroutable(&self, message: &NewMessage<'_>) {
         let owner = bytes::Bytes::copy_from_slice(message.body);
-        // rabbitmq: a returned message has lost its blind copies.
+        // rabbitmq: the `BCC` header is removed from a returned message.
         let edited = match message.has_bcc {
             true => without_blind_copies(Properties::trusted(message.properties)),
             false => None,

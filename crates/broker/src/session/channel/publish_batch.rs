@@ -1,7 +1,8 @@
-//! Publishes of one turn that go to the same group: gathered by their channel, and numbered, counted and staged as
-//! one. So a message takes no lock and touches nothing that another thread does.
+//! Batches a channel's consecutive publishes to the same group within one turn.
 //!
-//! Whatever else the channel publishes ends the run first, which keeps the order. Must not know routing or gates.
+//! The messages of a [`PublishBatch`] get their sequence numbers, are counted and are staged all at
+//! once. A single message therefore takes no lock and touches no memory that another thread uses.
+//! Any other publish on the channel flushes the batch first, which preserves the order.
 
 use broker_core::channel::ChannelMode;
 
@@ -10,35 +11,37 @@ use crate::format::batch::{self, EntryMeta, NewMessage, PutPublish};
 use crate::log::completion::Origin;
 use crate::log::{self, Publications};
 
-/// A larger body is staged by itself: one more copy of it would cost more than its locks.
+/// A larger body is staged separately, because the extra copy would cost more than the locks.
 pub(super) const RUN_BODY_BYTES_MAX: usize = 4 << 10;
-/// Bytes after which a run is staged, whether the turn ends or not.
+/// A batch is staged at this size, even if the turn has not ended.
 const RUN_BYTES_MAX: usize = 128 << 10;
 
-/// This part more than the last run took is reserved: for one more message, and for ends that ride along.
+/// A new batch reserves the size of the previous one, plus that size divided by this. The extra
+/// space is for one more message and for removals that are appended to the batch.
 const SPARE_PART: usize = 8;
 
-/// What a channel has gathered.
+/// The publishes that a channel has collected and not yet staged.
 #[derive(Default)]
 pub(super) struct Run {
     gathered: Publications,
-    /// Length of the last one: the next may be as long.
+    /// The size of the previous batch, as an estimate for the next one.
     last_bytes: usize,
 }
 
 impl Run {
-    /// Publishes that are not staged yet.
+    /// Returns the number of publishes in the batch.
     pub(super) fn count(&self) -> u32 {
         self.gathered.count
     }
 
-    /// Whether it goes on with one more message, of so many bytes.
+    /// Returns whether another message with a body of this size can be added.
     #[inline]
     pub(super) fn takes(&self, body_bytes: usize) -> bool {
         body_bytes <= RUN_BODY_BYTES_MAX && self.gathered.batch.len() < RUN_BYTES_MAX
     }
 
-    /// One more, that differs from one of this run in its body, and in these properties if any.
+    /// Adds a message that differs from `like`, an earlier one in this batch, only in its body and,
+    /// if they are given, its properties.
     #[inline(always)]
     pub(super) fn add_alike(&mut self, like: &PutPublish, properties: Option<&[u8]>, body: &[u8]) {
         let run = &mut self.gathered;
@@ -71,7 +74,7 @@ impl Channel {
         batch::put_publish(&mut run.batch, meta, queues.iter().copied(), message)
     }
 
-    /// Stages what was gathered. No memory is kept: the channel may be idle from here on.
+    /// Stages the batch. Its buffer is not kept, because the channel may be idle from now on.
     pub(super) fn end_run(&mut self) {
         let count = self.run.count();
         if count == 0 {

@@ -1,4 +1,4 @@
-//! Publishes to queues that may block or refuse the message.
+//! The slow path of publishing, for queues whose admission control may park or refuse the message.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ use crate::queue::parked::{Parked, ParkedMessage};
 use crate::stats::flow::count;
 
 impl Channel {
-    /// Sends a publish of which a part may have to wait for its queue, or is refused.
+    /// Sends a publish through the admission control of each target queue. The message is enqueued,
+    /// parked or refused separately for each queue.
     #[cold]
     pub(super) fn send_gated(
         &mut self,
@@ -55,7 +56,7 @@ impl Channel {
         if closed.is_empty() {
             return self.end_full_turn();
         }
-        // What is on its way to the same queues is ahead of what waits.
+        // Flush first, so that earlier messages for the same queues stay ahead of the parked one.
         self.inline.end(node);
         let mut waiting: Option<Arc<ParkedMessage>> = None;
         let is_of_commit = receipt.is_some();
@@ -64,7 +65,8 @@ impl Channel {
             if waiting.is_none() && may_wait(&queue) {
                 waiting = ParkedMessage::new(node, holder, meta, message, is_of_commit);
             }
-            // One that found no room is refused by every queue that it waits for.
+            // If there is no space to park the message, every queue that it would wait for refuses
+            // it.
             let message = waiting.clone().filter(|_| may_wait(&queue));
             let Some(message) = message else {
                 self.confirms_due |= self.refuse(publish, &queue, origin());
@@ -84,7 +86,7 @@ impl Channel {
         }
     }
 
-    /// A message cannot wait for its queue.
+    /// Refuses a message that cannot be parked for its queue. Returns whether a confirm is due.
     fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, origin: Origin) -> bool {
         let (node, holder) = (&self.node, &self.holder);
         count(&node.flow.tally.no_room, 1);

@@ -1,7 +1,7 @@
-//! The last publish that passed its checks: most are like the one before in all that is checked and routed by, and
-//! need neither again.
+//! Caches the channel's last validated and routed publish.
 //!
-//! Knows what the checks look at; not what they say.
+//! Most publishes match the previous one in everything that validation and routing depend on, so
+//! both steps can be skipped. This module only compares those inputs. `prepare` runs the checks.
 
 use amqp::Properties;
 use broker_core::router::has_carbon_copies;
@@ -10,12 +10,13 @@ use super::prepare::Prepared;
 use super::publish::Publish;
 use crate::base::names::is_same_name;
 
-/// A longer property block is not kept.
+/// A publish with a longer property block is not cached.
 const PROPERTIES_BYTES_MAX: usize = 512;
 
 #[derive(Default)]
 pub(super) struct Precedent {
-    /// Of the metadata that it was judged by; none if it stands for no other publish.
+    /// The metadata version that the publish was validated against. `None` if the result cannot be
+    /// reused.
     version: Option<u64>,
     exchange: String,
     routing_key: Vec<u8>,
@@ -24,7 +25,8 @@ pub(super) struct Precedent {
 }
 
 impl Precedent {
-    /// Whether this publish would be prepared in the same way, under this version of the metadata.
+    /// Returns whether preparing `publish` under this metadata version would give the cached
+    /// result.
     #[inline]
     pub(super) fn covers(&self, publish: &Publish<'_>, version: u64) -> bool {
         self.version == Some(version)
@@ -33,18 +35,19 @@ impl Precedent {
             && self.covers_properties(publish.properties)
     }
 
-    /// Whether it stands for any other publish.
+    /// Returns whether the cached result can be reused for other publishes.
     pub(super) fn stands(&self) -> bool {
         self.version.is_some()
     }
 
-    /// Whether one that it covers is still covered with these properties.
+    /// Returns whether a matching publish would still match with these properties.
     #[inline]
     pub(super) fn covers_properties(&self, properties: &[u8]) -> bool {
         self.properties == properties || self.decides_as(properties)
     }
 
-    /// Ids, times and headers may differ: routes that depend on them set no precedent.
+    /// Returns whether the properties agree with the cached ones in everything that is checked.
+    /// Ids, timestamps and headers may differ, because routes that depend on them are not cached.
     fn decides_as(&self, properties: &[u8]) -> bool {
         let (own, other) = (
             Properties::trusted(&self.properties),
@@ -53,7 +56,8 @@ impl Precedent {
         own.scan() == other.scan() && !has_carbon_copies(other) && !has_carbon_copies(own)
     }
 
-    /// With a version, it stands for its like for as long as the metadata have that one.
+    /// Stores a prepared publish. If `version` is given, the result is reused for matching
+    /// publishes as long as the metadata has that version.
     pub(super) fn set(&mut self, publish: &Publish<'_>, prepared: Prepared, version: Option<u64>) {
         self.prepared = prepared;
         self.version = version.filter(|_| publish.properties.len() <= PROPERTIES_BYTES_MAX);

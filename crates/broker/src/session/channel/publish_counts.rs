@@ -11,7 +11,7 @@ use crate::client::channel_state::Holder;
 use crate::engine::route::Route;
 use crate::stats::channel::SentCounts;
 
-/// Publishes of this turn that went the same way.
+/// The counts of this turn's consecutive publishes on one route.
 #[derive(Default)]
 pub(crate) struct Sending {
     route: Option<Arc<Route>>,
@@ -37,7 +37,7 @@ impl Sending {
 
     pub(crate) fn flush(&mut self, holder: &Holder) {
         let counts = mem::take(&mut self.counts);
-        // What goes past all queues has no exchange.
+        // A publish to a control exchange bypasses routing, so its route has no exchange counters.
         let exchange = self.route.as_ref().and_then(|route| route.exchange());
         if let (Some(route), Some(exchange), 1..) = (&self.route, exchange, counts.published) {
             exchange.add(counts, route.copies());
@@ -47,7 +47,7 @@ impl Sending {
     }
 }
 
-/// Whether a publish has found no queue, and what became of it then.
+/// Whether a publish was unroutable and, if so, what happened to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unroutable {
     No,
@@ -68,7 +68,7 @@ impl Channel {
         self.count_routed(route, 1, unroutable);
     }
 
-    /// The same for so many, but for their sizes.
+    /// Like [`Channel::count_publish`] for several publishes, but does not record their sizes.
     #[inline(always)]
     pub(super) fn count_routed(
         &mut self,

@@ -1,5 +1,8 @@
-//! Messages that an operator chose are held by a channel, so that they can be moved: nobody else
-//! gets them meanwhile, and what is not moved goes back when the channel ends.
+//! Moves messages that an operator has selected.
+//!
+//! A channel first *reserves* the messages, so that no consumer receives them. It then republishes
+//! each one and settles the reservation. Messages that were not moved are requeued when the channel
+//! closes, at the latest.
 
 use std::sync::Arc;
 
@@ -13,8 +16,8 @@ use super::publish::Publish;
 use crate::log::republish_progress::{Destination, Progress};
 use crate::queue::Queue;
 
-/// The move of one held message, as publishes that are confirmed separately. It leaves out the targets that took the
-/// message in an earlier move to the same exchange and routing key.
+/// The move of one reserved message, split into publishes that are confirmed separately. It skips
+/// the targets that accepted the message in an earlier move to the same exchange and routing key.
 pub struct PlannedMove<'a> {
     source: Arc<Queue>,
     entry: EntryId,
@@ -24,15 +27,15 @@ pub struct PlannedMove<'a> {
 }
 
 impl PlannedMove<'_> {
-    /// How many publishes it takes; none when all targets have the message.
+    /// Returns the number of publishes needed, which is 0 if all targets already have the message.
     pub fn parts(&self) -> usize {
         self.parts.len()
     }
 }
 
 impl Channel {
-    /// Holds those of these messages that are ready. Answers which; the others are gone, or in
-    /// somebody's hands.
+    /// Reserves those of the messages that are ready, and returns their ids. The others are gone or
+    /// unacked.
     pub fn hold_chosen(&mut self, queue: QueueId, entries: &[u64]) -> Vec<u64> {
         let decides =
             |queue: &Arc<Queue>| !self.node.is_away(queue) && !self.node.calls_roll(queue.lane);
@@ -48,10 +51,11 @@ impl Channel {
         held.into_iter().map(|id| id.0).collect()
     }
 
-    /// Checks and routes the move of a held message. `None` when its queue is gone.
+    /// Validates and routes the move of a reserved message. Returns `None` if its queue has been
+    /// deleted.
     ///
     /// # Errors
-    /// As [`Channel::publish`].
+    /// The same as for [`Channel::publish`].
     pub fn plan_move<'a>(
         &mut self,
         queue: QueueId,
@@ -79,15 +83,16 @@ impl Channel {
         }))
     }
 
-    /// Publishes one part of a move, outside of any transaction. It has a confirm of its own.
+    /// Publishes one part of a move, outside of any transaction. Each part gets its own confirm.
     ///
     /// # Panics
-    /// `part` is not below [`PlannedMove::parts`].
+    /// If `part` is not less than [`PlannedMove::parts`].
     pub fn publish_part(&mut self, planned: &PlannedMove<'_>, part: usize) {
         self.take_singly(&planned.publish, &planned.parts[part]);
     }
 
-    /// A message stays in its queue, and these parts of its move were confirmed: a repeated move leaves them out.
+    /// Records which parts of a move were confirmed for a message that stays in its queue, so that
+    /// a repeated move skips them.
     pub fn note_confirmed_parts(&self, planned: PlannedMove<'_>, confirmed: &[usize]) {
         let parts = confirmed.iter().filter_map(|part| planned.parts.get(*part));
         let taken: Vec<QueueId> = parts.flat_map(Prepared::targets).collect();
@@ -95,12 +100,12 @@ impl Channel {
         source.note_progress(&self.node, planned.entry, planned.progress, &taken);
     }
 
-    /// Ends the hold on messages: they have been moved, or go back to their places. Takes effect
-    /// with the end of the turn.
+    /// Ends the reservation of messages. They are removed if `moved` is true, and otherwise
+    /// requeued at their original positions. Takes effect at the end of the turn.
     pub fn settle_chosen(&mut self, queue: QueueId, entries: &[u64], moved: bool) {
         let how = match moved {
             true => Settlement::Ack,
-            // Not the message's fault, nor a consumer's.
+            // This cause blames neither the message nor a consumer.
             false => Settlement::Requeue(ReturnCause::NodeDown),
         };
         let entries = entries.iter().map(|id| (queue, EntryId(*id), how));

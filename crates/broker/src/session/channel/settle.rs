@@ -1,4 +1,6 @@
-//! Acknowledging: ack, nack, reject, recover.
+//! Settling deliveries: `basic.ack`, `basic.nack`, `basic.reject` and `basic.recover`.
+//!
+//! Delivery tags are resolved at once. The settlements reach their queues at the end of the turn.
 
 use std::iter::once;
 
@@ -14,26 +16,26 @@ use crate::queue::Lane;
 use crate::stats::traffic::QueueTraffic;
 
 impl Channel {
-    /// `basic.ack`.
+    /// Handles `basic.ack`.
     ///
     /// # Errors
-    /// The tag is unknown or settled.
+    /// The tag is unknown or already settled.
     pub fn ack(&mut self, tag: u64, multiple: bool) -> Result<(), Refusal> {
         self.ack_each(once((tag, multiple)))
     }
 
-    /// Several `basic.ack` in a row, each a tag and whether it is `multiple`.
+    /// Handles consecutive `basic.ack` methods, each given as its tag and its `multiple` flag.
     ///
     /// # Errors
-    /// A tag is unknown or settled; those before it count.
+    /// A tag is unknown or already settled. The acks before it take effect.
     pub fn ack_each(&mut self, tags: impl Iterator<Item = (u64, bool)>) -> Result<(), Refusal> {
         self.settle(tags, Settlement::Ack)
     }
 
-    /// `basic.nack`.
+    /// Handles `basic.nack`.
     ///
     /// # Errors
-    /// The tag is unknown or settled.
+    /// The tag is unknown or already settled.
     pub fn nack(&mut self, tag: u64, multiple: bool, requeue: bool) -> Result<(), Refusal> {
         let how = match requeue {
             true => Settlement::Requeue(ReturnCause::Nack),
@@ -42,10 +44,10 @@ impl Channel {
         self.settle(once((tag, multiple)), how)
     }
 
-    /// `basic.reject`.
+    /// Handles `basic.reject`.
     ///
     /// # Errors
-    /// The tag is unknown or settled.
+    /// The tag is unknown or already settled.
     pub fn reject(&mut self, tag: u64, requeue: bool) -> Result<(), Refusal> {
         let how = match requeue {
             true => Settlement::Requeue(ReturnCause::Reject),
@@ -54,11 +56,11 @@ impl Channel {
         self.settle(once((tag, false)), how)
     }
 
-    /// `basic.recover`: everything unacknowledged goes back to its queues when the turn ends, so
-    /// that recover-ok comes before what is delivered again.
+    /// Handles `basic.recover`. All unacked deliveries are requeued at the end of the turn, so that
+    /// `recover-ok` precedes the redeliveries.
     ///
     /// # Errors
-    /// Without requeue it is not implemented.
+    /// `requeue` is false, which is not implemented.
     pub fn recover(&mut self, requeue: bool) -> Result<(), Refusal> {
         if !requeue {
             return Err(Refusal::RecoverWithoutRequeue);
@@ -81,7 +83,8 @@ impl Channel {
         let keep = |deliveries: &mut Deliveries, taken: &[_]| match how {
             _ if !self.node.is_clustered() => {}
             _ if self.mode == ChannelMode::Tx => deliveries.uncommitted.extend_from_slice(taken),
-            // What is given back is anybody's, whoever leads.
+            // Any leader may deliver a requeued message to anyone, so it need not be tracked across
+            // a failover.
             Settlement::Requeue(_) => {}
             _ => deliveries.leaving.extend_from_slice(taken),
         };
@@ -96,7 +99,8 @@ impl Channel {
         taken
     }
 
-    /// Late settlements are rare: each costs its queue's lock.
+    /// Counts settlements that arrived after their delivery had timed out. They are rare, so each
+    /// may take its queue's lock.
     fn count_late(&self) {
         let late = self.resolved.late();
         self.node.stats.counters.settled_late(late.len() as u64);
@@ -108,8 +112,9 @@ impl Channel {
         }
     }
 
-    /// What one call settles goes to each queue in one piece: else a queue would hand out again before all that
-    /// comes back to it is back.
+    /// Adds the resolved deliveries to this turn's settlements, sorted by queue. Each queue must
+    /// get its part of one method at once, or it would redeliver before all of its requeued
+    /// messages are back.
     fn gather(&mut self, how: Settlement) {
         let from = self.settles.len();
         let items = self.resolved.items().iter();
@@ -118,14 +123,15 @@ impl Channel {
         self.settles[from..].sort_by_key(|(queue, ..)| *queue);
     }
 
-    /// Tells the queues, in order; a run for one queue and of one kind goes under one lock.
+    /// Passes this turn's settlements to their queues, in order. Consecutive settlements of one
+    /// kind for one queue take its lock once.
     pub(super) fn flush_settles(&mut self) {
         if self.settles.is_empty() {
             return;
         }
         let settles = std::mem::take(&mut self.settles);
         for run in settles.chunk_by(|a, b| a.0 == b.0 && a.2 == b.2) {
-            // A queue that was deleted meanwhile: nothing to settle, and no error.
+            // If the queue has been deleted, there is nothing to settle. That is not an error.
             let Some(queue) = self.node.queue(run[0].0) else {
                 continue;
             };

@@ -1,4 +1,5 @@
-//! Declaring, binding, deleting: every change goes through the one door.
+//! Declaring, binding, purging and deleting exchanges and queues. Each method checks the user's
+//! permissions, and every metadata change goes through `Node::apply_as`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,83 +20,83 @@ use crate::engine::direct_reply::ReplyName;
 use crate::queue::Queue;
 use crate::session::control_exchange::Door;
 
-/// `exchange.declare`.
+/// The arguments of `exchange.declare`.
 #[derive(Clone, Debug)]
 pub struct DeclareExchange {
-    /// Name.
+    /// The exchange's name.
     pub exchange: ExchangeName,
-    /// Type, as sent.
+    /// The exchange type, as the client sent it.
     pub exchange_type: String,
-    /// Only ask whether it exists.
+    /// Whether to only check that the exchange exists.
     pub passive: bool,
-    /// Outlives a restart.
+    /// Whether the exchange survives a restart.
     pub durable: bool,
-    /// Deleted with its last binding.
+    /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Not for publishers.
+    /// Whether clients are forbidden to publish to the exchange directly.
     pub internal: bool,
-    /// Arguments.
+    /// Optional arguments, such as `alternate-exchange`.
     pub arguments: Table,
 }
 
-/// `exchange.bind` and `exchange.unbind`.
+/// The arguments of `exchange.bind` and `exchange.unbind`.
 #[derive(Clone, Debug)]
 pub struct BindExchange {
-    /// Where messages go.
+    /// The exchange that receives the messages.
     pub destination: ExchangeName,
-    /// Where they come from.
+    /// The exchange that the messages come from.
     pub source: ExchangeName,
-    /// Binding key.
+    /// The binding key.
     pub binding_key: String,
-    /// Arguments.
+    /// The binding's arguments.
     pub arguments: Table,
 }
 
-/// `queue.bind` and `queue.unbind`.
+/// The arguments of `queue.bind` and `queue.unbind`.
 #[derive(Clone, Debug)]
 pub struct BindQueue {
-    /// Queue; empty for the last one declared on the channel.
+    /// The queue. Empty means the last one declared on the channel.
     pub queue: QueueName,
-    /// Where messages come from.
+    /// The exchange that the messages come from.
     pub exchange: ExchangeName,
-    /// Binding key.
+    /// The binding key.
     pub binding_key: String,
-    /// Arguments.
+    /// The binding's arguments.
     pub arguments: Table,
 }
 
-/// `queue.declare`.
+/// The arguments of `queue.declare`.
 #[derive(Clone, Debug)]
 pub struct DeclareQueue {
-    /// Name; empty for one that the broker makes.
+    /// The queue's name. If it is empty, the broker generates one.
     pub queue: QueueName,
-    /// Only ask whether it exists.
+    /// Whether to only check that the queue exists.
     pub passive: bool,
-    /// Outlives a restart.
+    /// Whether the queue survives a restart.
     pub durable: bool,
-    /// For this connection only.
+    /// Whether only this connection may use the queue.
     pub exclusive: bool,
-    /// Deleted with its last consumer.
+    /// Whether the queue is deleted when its last consumer is cancelled.
     pub auto_delete: bool,
-    /// Arguments.
+    /// Optional arguments, such as `x-queue-type`.
     pub arguments: Table,
 }
 
-/// Answer to `queue.declare`.
+/// The reply to `queue.declare`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueDeclared {
-    /// Its name.
+    /// The queue's name.
     pub queue: QueueName,
-    /// Messages ready.
+    /// The number of ready messages.
     pub message_count: u32,
-    /// Consumers.
+    /// The number of consumers.
     pub consumer_count: u32,
 }
 
-/// How often a queue is declared that others delete all the time.
+/// The most attempts to declare a queue that other clients keep deleting.
 const DECLARE_TRIES_MAX: u32 = 100;
 
-/// A binding that the user may make or take away.
+/// A binding that the user is permitted to add or remove.
 struct CheckedBinding {
     vhost: VhostName,
     source: ExchangeName,
@@ -159,10 +160,11 @@ impl Channel {
         self.node.apply_as(&change, Some(author)).await
     }
 
-    /// `exchange.declare`.
+    /// Handles `exchange.declare`.
     ///
     /// # Errors
-    /// Not permitted, unknown type, reserved name, or one that differs exists.
+    /// Access is refused, the type is unknown, the name is reserved, or the exchange exists with
+    /// different properties.
     pub async fn declare_exchange(&mut self, declare: DeclareExchange) -> Result<(), Refusal> {
         self.settle_down().await;
         let vhost = self.vhost();
@@ -185,7 +187,7 @@ impl Channel {
                 }),
             };
         }
-        // rabbitmq: told even to who may not declare it
+        // rabbitmq: an unknown type is reported even to a user who may not declare the exchange
         ExchangeKind::parse(&declare.exchange_type)?;
         self.access.check(
             &self.node,
@@ -207,10 +209,11 @@ impl Channel {
         Ok(())
     }
 
-    /// `exchange.delete`.
+    /// Handles `exchange.delete`.
     ///
     /// # Errors
-    /// Not permitted, a system exchange, or in use when that is a condition.
+    /// Access is refused, it is a system exchange, or `if_unused` is set and the exchange is in
+    /// use.
     pub async fn delete_exchange(
         &mut self,
         exchange: ExchangeName,
@@ -234,20 +237,20 @@ impl Channel {
         Ok(())
     }
 
-    /// `exchange.bind`.
+    /// Handles `exchange.bind`.
     ///
     /// # Errors
-    /// Not permitted, or an end is missing.
+    /// Access is refused, or the source or destination is missing.
     pub async fn bind_exchange(&mut self, bind: BindExchange) -> Result<(), Refusal> {
         let binding = self.exchange_binding(bind).await?;
         self.change(binding.made()).await?;
         Ok(())
     }
 
-    /// `exchange.unbind`.
+    /// Handles `exchange.unbind`.
     ///
     /// # Errors
-    /// Not permitted.
+    /// Access is refused.
     pub async fn unbind_exchange(&mut self, bind: BindExchange) -> Result<(), Refusal> {
         let binding = self.exchange_binding(bind).await?;
         self.change(binding.taken_away()).await?;
@@ -291,17 +294,18 @@ impl Channel {
         self.access.check_binding_key(&self.node, source, key)
     }
 
-    /// `queue.declare`.
+    /// Handles `queue.declare`.
     ///
     /// # Errors
-    /// Not permitted, locked, reserved, invalid, at a limit, or one that differs exists.
+    /// Access is refused, the queue is locked, the name is reserved, the declaration is invalid, a
+    /// limit is reached, or the queue exists with different properties.
     pub async fn declare_queue(&mut self, declare: DeclareQueue) -> Result<QueueDeclared, Refusal> {
         self.settle_down().await;
         if let Some(declared) = self.declare_reply_queue(&declare.queue) {
             return declared;
         }
         if declare.passive {
-            // rabbitmq: here an empty name is not the last queue declared.
+            // rabbitmq: here an empty name does not mean the last queue declared.
             let queue = declare.queue;
             let operation = Operation::QueueDeclarePassive {
                 queue: queue.as_str(),
@@ -363,9 +367,10 @@ impl Channel {
                 })?;
             tries += 1;
             match self.declared(&record).await {
-                // It was there, and was deleted at that very moment.
+                // The queue existed but was deleted concurrently. Declare it again.
                 Err(Refusal::QueueNotFound { .. }) if tries < DECLARE_TRIES_MAX => {}
-                // Nothing of a transient queue comes back with its node.
+                // A transient queue does not survive the restart of its node, so it can be
+                // replaced.
                 Err(Refusal::QueueDown { queue, .. })
                     if !record.durable
                         && tries < DECLARE_TRIES_MAX
@@ -375,8 +380,9 @@ impl Channel {
         }
     }
 
-    /// Deletes a queue that went with its node, which cannot be reached: an exclusive one, whose connection has ended
-    /// with it, or a transient one. Answers whether it was one.
+    /// Deletes a queue whose home node is unreachable, and returns whether it did. Call it only for
+    /// a queue that cannot outlive its node: an exclusive one, whose connection has ended with the
+    /// node, or a transient one.
     // rabbitmq: transient queues of a node that goes down are deleted
     async fn was_orphaned(&self, queue: &QueueName) -> bool {
         let vhost = self.vhost();
@@ -395,7 +401,8 @@ impl Channel {
         self.change(removal).await.is_ok()
     }
 
-    /// Reply names are there when somebody waits for replies; nothing is ever declared.
+    /// Answers `queue.declare` for a direct reply name, without declaring anything. A generated
+    /// name exists while its requester does. Returns `None` for ordinary names.
     // rabbitmq docs: direct reply-to, declaring
     fn declare_reply_queue(&self, queue: &QueueName) -> Option<Result<QueueDeclared, Refusal>> {
         let exists = match ReplyName::of(queue.as_str())? {
@@ -415,7 +422,7 @@ impl Channel {
         })
     }
 
-    /// Whether somebody waits for the replies that go to this generated name.
+    /// Returns whether this is the generated reply name of an existing requester.
     pub(super) fn is_open_reply_name(&self, queue: &QueueName) -> bool {
         ReplyName::of(queue.as_str()) == Some(ReplyName::Requester)
             && self.node.replies.is_open(&self.node, queue.as_str())
@@ -432,7 +439,7 @@ impl Channel {
         })
     }
 
-    /// The queue that a name means: empty is the last one declared on this channel.
+    /// Resolves an empty queue name to the last queue declared on this channel.
     // amqp 1.7.2.3: queue name.
     pub(super) fn named(&self, queue: QueueName) -> Result<QueueName, Refusal> {
         match queue.as_str().is_empty() {
@@ -441,7 +448,7 @@ impl Channel {
         }
     }
 
-    /// The record of a queue that exists and is not locked by another connection.
+    /// Returns the record of a queue, if it exists and is not exclusive to another connection.
     pub(super) fn open_queue(&self, queue: &QueueName) -> Result<Arc<QueueRecord>, Refusal> {
         let vhost = self.vhost();
         let metadata = self.node.metadata.read();
@@ -469,20 +476,20 @@ impl Channel {
             })
     }
 
-    /// `queue.bind`.
+    /// Handles `queue.bind`.
     ///
     /// # Errors
-    /// Not permitted, or an end is missing or locked.
+    /// Access is refused, the exchange or queue is missing, or the queue is locked.
     pub async fn bind_queue(&mut self, bind: BindQueue) -> Result<(), Refusal> {
         let binding = self.queue_binding(bind).await?;
         self.change(binding.made()).await?;
         Ok(())
     }
 
-    /// `queue.unbind`.
+    /// Handles `queue.unbind`.
     ///
     /// # Errors
-    /// Not permitted, or the queue is locked.
+    /// Access is refused, or the queue is locked.
     pub async fn unbind_queue(&mut self, bind: BindQueue) -> Result<(), Refusal> {
         let binding = self.queue_binding(bind).await?;
         self.change(binding.taken_away()).await?;
@@ -503,7 +510,8 @@ impl Channel {
     }
 
     fn checked_binding(&self, mut bind: BindQueue) -> Result<BindQueue, Refusal> {
-        // amqp: queue.bind; an empty queue name and an empty key mean the queue's own name.
+        // amqp: queue.bind; if the queue name and the key are both empty, the key is the name of
+        // the last queue declared.
         if bind.queue.as_str().is_empty() && bind.binding_key.is_empty() {
             bind.binding_key = self.named(bind.queue.clone())?.to_string();
         }
@@ -519,10 +527,10 @@ impl Channel {
         Ok(bind)
     }
 
-    /// `queue.purge`; answers the number of messages removed.
+    /// Handles `queue.purge`. Returns the number of messages removed.
     ///
     /// # Errors
-    /// Not permitted, missing or locked.
+    /// Access is refused, or the queue is missing or locked.
     pub async fn purge_queue(&mut self, queue: QueueName) -> Result<u32, Refusal> {
         self.settle_down().await;
         let queue = self.named(queue)?;
@@ -533,7 +541,7 @@ impl Channel {
             },
         )?;
         if self.is_open_reply_name(&queue) {
-            // Replies never wait.
+            // Direct replies are never queued.
             return Ok(0);
         }
         let queue = self.live(&*self.open_queue(&queue)?)?;
@@ -547,10 +555,10 @@ impl Channel {
         Ok(u32::try_from(purged).unwrap_or(u32::MAX))
     }
 
-    /// `queue.delete`; answers the number of messages that were ready.
+    /// Handles `queue.delete`. Returns the number of messages that were ready.
     ///
     /// # Errors
-    /// Not permitted, locked, or a condition does not hold.
+    /// Access is refused, the queue is locked, or `if_unused` or `if_empty` does not hold.
     pub async fn delete_queue(
         &mut self,
         queue: QueueName,
@@ -567,11 +575,11 @@ impl Channel {
         )?;
         let record = match self.open_queue(&queue) {
             Ok(record) => Some(record),
-            // rabbitmq: deleting what does not exist is no error.
+            // rabbitmq: deleting a queue that does not exist is not an error.
             Err(Refusal::QueueNotFound { .. }) => None,
             Err(refusal) => return Err(refusal),
         };
-        // One that is declared at this moment comes after the deletion.
+        // A concurrent declaration that is not live yet counts as coming after this deletion.
         let Some(live) = record.and_then(|record| self.node.queue(record.id)) else {
             return Ok(0);
         };
@@ -584,8 +592,8 @@ impl Channel {
             consumers: 0,
             ready: 0,
         };
-        // rabbitmq: the channel's own consumers hear of it after delete-ok; some clients take a
-        // cancel in its place for a failure.
+        // rabbitmq: the channel's own consumers are cancelled after `delete-ok`. Some clients treat
+        // a `basic.cancel` that arrives in its place as a failure.
         self.holder.hold_cancels();
         self.cancels_held = true;
         let ready = self.node.delete_queue(&live, deletion).await?;

@@ -1,4 +1,4 @@
-//! Transactions: publishes and settles held back until the commit.
+//! Transactions: publishes and settlements are buffered until `tx.commit`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,10 +24,10 @@ pub(super) struct HeldPublish {
 }
 
 impl Channel {
-    /// `tx.select`.
+    /// Handles `tx.select`.
     ///
     /// # Errors
-    /// The channel is confirming.
+    /// The channel is in confirm mode.
     pub fn tx_select(&mut self) -> Result<(), Refusal> {
         self.mode.select_tx()?;
         self.holder
@@ -37,14 +37,14 @@ impl Channel {
         Ok(())
     }
 
-    /// Holds a publish until the commit.
+    /// Buffers a publish until the commit.
     pub(super) fn hold(
         &mut self,
         publish: &Publish<'_>,
         prepared: Prepared,
     ) -> Result<(), Refusal> {
         let previous = self.transaction.publishes().last();
-        // The list of publishes doubles when it grows.
+        // Count the entry twice, because the vector of publishes doubles when it grows.
         let overhead_bytes = 2 * size_of::<HeldPublish>()
             + publish.exchange.len()
             + publish.routing_key.len()
@@ -75,8 +75,9 @@ impl Channel {
         facts.uncommitted_acks.store(acks, Ordering::Relaxed);
     }
 
-    /// `tx.commit`: everything held back takes effect; done when all of it is safe. Answers false
-    /// when a message waits for its queue: [`Outgoing::CommitOk`](crate::Outgoing::CommitOk) follows.
+    /// Handles `tx.commit`: executes the buffered publishes and settlements, and returns true when
+    /// they are all safe. Returns false if a message is parked for its queue. In that case
+    /// [`Outgoing::CommitOk`](crate::Outgoing::CommitOk) is sent later.
     ///
     /// # Errors
     /// The channel is not transactional, or a queue refused a message.
@@ -95,7 +96,7 @@ impl Channel {
         if let Some(mut store) = self.uncommitted.take() {
             for held in publishes {
                 self.commit_publish(held, &mut store, &receipt)?;
-                // A transaction can be larger than the memory for messages on their way to disk.
+                // A transaction can be larger than the limit of the write backlog.
                 if self.node.pressure.is_high() {
                     self.end_turn();
                     self.node.pressure.eased().await;
@@ -103,7 +104,7 @@ impl Channel {
             }
         }
         if !settlements.is_empty() {
-            // rabbitmq: what is published is in its queue before anything comes back to it.
+            // rabbitmq: the published messages are in their queues before any message is requeued.
             self.settle_down().await;
         }
         self.holder.deliveries.lock().commit();
@@ -140,7 +141,8 @@ impl Channel {
         Ok(())
     }
 
-    /// `tx.rollback`: publishes are dropped, settled deliveries are unacknowledged again.
+    /// Handles `tx.rollback`: drops the buffered publishes, and makes the settled deliveries
+    /// unacked again.
     ///
     /// # Errors
     /// The channel is not transactional.

@@ -1,7 +1,8 @@
-//! The memory and disk space of the publishes in a channel's open transaction.
+//! Buffers the publishes of a channel's open transaction, in memory or on disk.
 //!
-//! Messages stay in memory until all transactions of the node together exceed their share of it,
-//! and go to a file from then on. Their bookkeeping cannot leave memory, and may take a second share.
+//! Messages stay in memory until the node's transactions together exceed their share of it. Later
+//! messages are written to a file. Their bookkeeping cannot leave memory, and may use a second
+//! share of the same size.
 
 use std::sync::atomic::Ordering;
 
@@ -13,13 +14,13 @@ use crate::client::spill::{SpillFile, Spot};
 use crate::session::incoming_body::unbuffered;
 use crate::session::node::Node;
 
-/// Where the property block and the body of an uncommitted publish are, one after the other.
+/// The location of an uncommitted publish: its property block, followed by its body.
 pub(crate) enum UncommittedBytes {
     Memory(Bytes),
     Disk(Spot),
 }
 
-/// What one transaction holds. Dropping it gives everything back.
+/// The message contents of one transaction. Dropping it releases their memory and disk space.
 pub(crate) struct UncommittedStore {
     node: Node,
     file: SpillFile,
@@ -37,7 +38,7 @@ impl UncommittedStore {
         }
     }
 
-    /// Keeps a message whose bookkeeping takes `overhead_bytes`.
+    /// Stores a message whose bookkeeping needs `overhead_bytes` of memory.
     pub(crate) fn keep(
         &mut self,
         parts: [&[u8]; 2],
@@ -66,7 +67,7 @@ impl UncommittedStore {
         Ok(kept)
     }
 
-    /// Takes a message out for its commit.
+    /// Takes a message out of the buffer to commit it.
     pub(crate) fn take(&mut self, kept: UncommittedBytes) -> Result<Bytes, Refusal> {
         match kept {
             UncommittedBytes::Memory(bytes) => {
