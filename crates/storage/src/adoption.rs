@@ -1,8 +1,9 @@
-//! Decides whether a full journal file becomes a segment as it is: when most of it lives and belongs to one
-//! store, copying it would only write it twice. And whether it may do so at once: when it is part of a backlog.
+//! Decides whether a sealed journal file is *adopted*: hard-linked as a segment instead of copied.
 //!
-//! Knows how much lives and whose it is; not how a file is adopted. A file that many stores share is
-//! copied: no store could have its part compacted alone.
+//! A file is adopted when at least half of it is live and belongs to one store, because copying
+//! would only write the same data twice. A file that many stores share is copied, since no store
+//! could compact its part alone. `is_backlog` decides whether a file is flushed as soon as it is
+//! sealed. `segment::adoption` does the file operations.
 
 use std::path::Path;
 
@@ -12,11 +13,11 @@ use crate::location::{FileId, Location, StoreId, Tier};
 use crate::owner::Owner;
 use crate::segment::{Entry, SegmentStore};
 
-/// Items that the owner is told of at once; its lock is held for no longer.
+/// Items per call of `Owner::relocated`. Bounds how long the owner holds its lock.
 const TOLD_AT_ONCE: usize = 1_000;
 
-/// Makes the file a segment of the store that most of it belongs to, if there is one, and tells the owner;
-/// answers how many items need not be copied any more.
+/// Makes the file a segment of the store that owns most of it, if there is one, and gives the owner
+/// the new locations. Returns the number of items that no longer need to be copied.
 pub(crate) fn adopt(
     sealed: &SealedFile,
     path: &Path,
@@ -48,8 +49,9 @@ pub(crate) fn adopt(
     Ok(entries.len())
 }
 
-/// Whether most of the file lives and waits behind so many bytes that went to segments before: nothing in it
-/// will die soon, and to keep it in the journal would only take memory, and time of the next recovery.
+/// Returns whether at least half of the file is live data of a store that already has
+/// `backlog_bytes` in segments. Nothing in such a file will be consumed soon, so keeping it in the
+/// journal would only cost memory and recovery time.
 pub(crate) fn is_backlog(
     sealed: &SealedFile,
     backlog_bytes: u64,
@@ -61,8 +63,8 @@ pub(crate) fn is_backlog(
     main_part(sealed, &stores, owner, sealed.end.div_ceil(2)).is_some()
 }
 
-/// The store whose live items would take at least half as much as the file, and these items, as far as
-/// `enough_bytes`.
+/// Returns the store whose live items would take at least half the size of the file, and those
+/// items. Stops collecting them at `enough_bytes`.
 fn main_part(
     sealed: &SealedFile,
     stores: &[StoreId],
@@ -83,7 +85,7 @@ fn main_part(
     None
 }
 
-/// What lives of the store in the file, and the bytes that a copy would take.
+/// Returns the store's live items in the file, and the bytes that a copy of them would take.
 fn living(store: StoreId, file: FileId, owner: &dyn Owner, enough_bytes: u64) -> (Vec<Entry>, u64) {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     let mut live = Vec::new();

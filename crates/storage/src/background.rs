@@ -1,10 +1,25 @@
-//! The background thread: flushes what lives in full journal files to segments, then recycles them, pages
-//! stores out, removes segments in which nothing lives and compacts those in which little does.
+//! The background thread. It flushes and recycles sealed journal files, pages stores out of memory,
+//! removes dead segments and compacts those that are mostly dead.
 //!
-//! Knows the order that makes this safe; not what items or checkpoints are. The order, for each file:
-//! live items durable in segments → their owner told → state of every touched store durable → file
-//! out of the manifest → file released. Killed between any two, a restart finds the file still there and
-//! does it all again; an item that is then in a segment and in the journal is the same item.
+//! # Flushing a journal file
+//!
+//! A journal file may be recycled only when recovery no longer needs any of its records. The thread
+//! first waits until the owner has applied all of them, because only then does the owner know which
+//! items they hold. Each of the following steps is complete before the next begins:
+//!
+//! 1. The live items are copied to segments, or the file is adopted as one, and the segments are
+//!    synced.
+//! 2. The owner gets the new locations.
+//! 3. A checkpoint of every store that the file touched is synced. It preserves the effects of the
+//!    other records, such as acks and purges. The highest index of each stream and the file's id
+//!    are saved with it, so that neither is used again.
+//! 4. The manifest is saved without the file, so that its absence is not reported as a loss.
+//! 5. The file is released to the pool.
+//!
+//! After a crash between any two steps the file still exists, so recovery replays it and the flush
+//! is repeated. Repeating is harmless. An item that is both in a segment and in the journal has the
+//! same id and bytes in both, and the index in a checkpoint tells the owner which records it
+//! already includes.
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -28,14 +43,14 @@ use crate::page_out::PageOut;
 use crate::pending_deletes::Condemned;
 use crate::segment::SegmentStore;
 
-/// How often the owner is asked again whether a file's records are applied.
+/// How often to ask the owner whether a file's records are applied.
 const APPLIED_POLL: Duration = Duration::from_millis(5);
-/// The same for the ends that a dead segment waits for.
+/// How often to check whether the removals that emptied a dead segment are committed.
 const CONDEMNED_POLL: Duration = Duration::from_millis(20);
-/// Bytes of checkpoints that become durable together.
+/// Checkpoints are written and synced in sets of about this size.
 const CHECKPOINT_SET_BYTES: usize = 4 << 20;
 
-/// Everything the background thread works on.
+/// The state of the background thread.
 pub(crate) struct Background {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
@@ -57,11 +72,11 @@ impl Background {
         std::thread::Builder::new()
             .name("storage".to_owned())
             .spawn(move || {
-                // Threads that serve clients go first.
+                // Threads that serve clients have priority.
                 platform::lower_thread_priority();
                 if let Err(error) = guarded(|| self.run()) {
                     self.door.poison(&error);
-                    // Whoever waits for a file to be released waits in vain.
+                    // No file will be released now, so wake the journal thread if it waits for one.
                     self.pool.stop();
                 }
             })
@@ -69,8 +84,8 @@ impl Background {
 
     fn run(&self) -> Result<()> {
         if !self.segments.stores().is_empty() {
-            // What a killed process wrote to segments may be in the page cache only, and the owner
-            // counts on it already.
+            // Segment data that a killed process wrote may be in the page cache only, and the owner
+            // already relies on it.
             self.disk.sync_tree(&self.dir).during("sync", &self.dir)?;
         }
         self.manifest.save()?;
@@ -78,8 +93,9 @@ impl Background {
         while !self.stopping() {
             self.manifest.save_if_due()?;
             self.remove_dead()?;
-            // Memory first: somebody waits for it. Then what is dead, before the next file adds to the
-            // disk: when this falls behind, the journal runs out of files and publishers are held.
+            // Page out first, because something is waiting for that memory. Then compact, before
+            // the next flush uses more disk space. If compaction falls behind, the journal runs out
+            // of files and publishers are blocked.
             if let Some((store, keep_bytes)) = self.page_out.take() {
                 self.page_out(store, keep_bytes)?;
             } else if self.compact()? {
@@ -100,8 +116,9 @@ impl Background {
         self.stop.load(Ordering::Acquire) || self.door.poisoned().is_some()
     }
 
-    /// The full journal file whose turn has come. One that may be kept is looked at once: no later than it
-    /// falls due anyway, and a look takes as long as its live items are many.
+    /// Returns the sealed file to flush next, if any. A file that is not due yet is checked for
+    /// being a backlog only once, which `kept` records: it becomes due later anyway, and the check
+    /// takes time proportional to its live items.
     fn due(&self, kept: &mut Option<FileId>) -> Option<SealedFile> {
         if let Some(file) = self.pool.oldest_due() {
             return Some(file);
@@ -114,8 +131,9 @@ impl Background {
         is_backlog(&oldest, backlog_bytes, &self.segments, &*self.owner).then_some(oldest)
     }
 
-    /// Waits until all records of the file are applied; false if the thread is stopped before. In a cluster that may take
-    /// as long as a majority is missing, so memory is looked after meanwhile.
+    /// Waits until all records of the file are applied. Returns false if the thread is stopped
+    /// first. In a cluster the wait can last as long as there is no majority, so page-out requests
+    /// are served meanwhile.
     fn await_applied(&self, file: &SealedFile) -> Result<bool> {
         let mut since = Instant::now();
         while !self.owner.applied(file.id, &file.last) {
@@ -160,7 +178,7 @@ impl Background {
         Ok(())
     }
 
-    /// Copies what lives only in the file to the segments; answers how many items.
+    /// Copies the live items that exist only in the file to segments. Returns their number.
     fn move_live_items(&self, file: FileId, stores: &[StoreId]) -> Result<usize> {
         let mut moving = Moving::to(Tier::Durable, &self.segments, &self.owner);
         let mut live = Vec::new();
@@ -177,7 +195,7 @@ impl Background {
         Ok(moving.items)
     }
 
-    /// Moves items of the store from memory to its segments, all behind the first `keep_bytes`.
+    /// Moves the store's items from memory to its segments, except for the first `keep_bytes`.
     fn page_out(&self, store: StoreId, keep_bytes: u64) -> Result<()> {
         let start = self.owner.paging_starts(store, keep_bytes);
         let mut paged_bytes = 0;
@@ -198,12 +216,12 @@ impl Background {
         Ok(())
     }
 
-    /// Empties the worst segment of one wasteful store, or makes room for that; answers whether there was
-    /// one.
+    /// Compacts the emptiest segment of one store that has too much dead data, or flushes a journal
+    /// file to free the space for that. Returns whether it did either.
     fn compact(&self) -> Result<bool> {
         let wasteful = |tier: &Tier| self.tier(*tier).has_wasteful();
         let Some(tier) = [Tier::Durable, Tier::Paged].into_iter().find(wasteful) else {
-            // What was wasteful may have gone while room was made for it.
+            // The dead data may have been removed while space was being freed for the compaction.
             self.pool.end_loan();
             return Ok(false);
         };
@@ -245,7 +263,7 @@ impl Background {
         paged.try_for_each(|key| self.paged.remove(key, None, &is_urgent))
     }
 
-    /// Makes the state of every store durable, in sets of bounded size.
+    /// Writes durable checkpoints of the stores, in sets of bounded size.
     fn checkpoint(&self, file: FileId, stores: &[StoreId]) -> Result<()> {
         let mut states: Vec<(StoreId, u64, Vec<u8>)> = Vec::new();
         let mut bytes = 0;
@@ -271,7 +289,7 @@ impl Background {
     }
 
     fn put(&self, file: FileId, states: &mut Vec<(StoreId, u64, Vec<u8>)>) -> Result<()> {
-        // Asked after the states were taken, so that no state covers an index above these.
+        // Read after the checkpoints were taken, so that none of them covers a higher index.
         let streams = self.door.last_indexes();
         let set: Vec<(StoreId, u64, &[u8])> = states
             .iter()

@@ -1,7 +1,7 @@
-//! Reads a data directory without changing it, past whatever is damaged: what is there, and what is not.
+//! Checks a data directory without changing it, and reports what is readable, damaged or lost.
 //!
-//! Knows files, records, items and states; not what they mean. A start stops at the first damaged byte;
-//! this goes on behind it, so that what is left can be saved.
+//! Recovery stops at the first damaged byte. A check continues after it, so that the remaining data
+//! can be salvaged.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -21,34 +21,35 @@ use crate::manifest;
 use crate::segment;
 use crate::verify::find_losses;
 
-/// Something that can be read.
+/// A readable checkpoint, record or item that a check passes to its callback.
 #[derive(Debug)]
 pub enum Found {
-    /// The last durable state of a store. All of them come first.
+    /// The last checkpoint of a store. All checkpoints are reported first.
     State(StoreId, Checkpoint),
-    /// A record of the journal. They come last, in the order of the journal.
+    /// A journal record. Records are reported last, in journal order.
     Record {
-        /// Whose it is.
+        /// The stream that it belongs to.
         stream: StreamId,
         /// Its index in the stream.
         index: u64,
         /// The payload.
         payload: Bytes,
     },
-    /// An item of a segment, dead or alive. They come after the states: most are older than the journal.
+    /// A segment item, live or dead. Items are reported between checkpoints and records, because
+    /// most are older than the journal.
     Item {
-        /// Whose it is.
+        /// The store that it belongs to.
         store: StoreId,
-        /// The owner's number for it.
+        /// The id that the owner gave it.
         id: u64,
-        /// What the owner gave with it.
+        /// The attributes that the owner stored with it.
         attributes: u64,
         /// The item.
         bytes: Bytes,
     },
 }
 
-/// What was looked at.
+/// The result of a check: counts of what was read, and the problems found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checked {
     /// Journal files with records.
@@ -59,12 +60,12 @@ pub struct Checked {
     pub segments: u64,
     /// Readable items.
     pub items: u64,
-    /// Readable states.
+    /// Readable checkpoints.
     pub states: u64,
     /// Bytes of all these files.
     pub bytes: u64,
-    /// What is damaged. A torn end of the newest journal file, or of a store's newest segment, is not:
-    /// it was never reported to anybody.
+    /// The damaged byte ranges. A torn tail of the newest journal file or of a store's newest
+    /// segment is not damage, because it was never reported as durable.
     pub damage: Vec<Damage>,
     /// Files that were deleted, truncated or replaced by older copies.
     pub losses: Vec<Loss>,
@@ -75,22 +76,25 @@ pub struct Checked {
 }
 
 impl Checked {
-    /// Whether all saved states were found. Without them nobody knows what was deleted.
+    /// Returns whether the checkpoint file is undamaged. Without it, it is unknown what was
+    /// deleted.
     pub fn has_states(&self) -> bool {
         let is_of_states = |damage: &Damage| damage.path.ends_with(checkpoint::NAME);
         !self.damage.iter().any(is_of_states)
     }
 }
 
-/// Checks a data directory of this machine; no broker may be using it. Every readable thing is shown.
+/// Checks a data directory on the local file system, and passes everything readable to `show`. No
+/// broker may be using the directory.
 ///
 /// # Errors
-/// It is no data directory, is in use, or cannot be read at all; damage is no error here.
+/// `dir` is not a data directory, is in use, or cannot be read at all. Damage is reported in the
+/// result and is not an error.
 pub fn check(dir: &Path, show: impl FnMut(Found)) -> Result<Checked> {
     check_on(&RealDisk, dir, show)
 }
 
-/// The same on a disk of the caller's choice.
+/// As [`check`], on the given disk.
 pub fn check_on(disk: &dyn Disk, dir: &Path, show: impl FnMut(Found)) -> Result<Checked> {
     check_parts(disk, dir, true, None, show)
 }
@@ -116,7 +120,7 @@ fn check_parts(
     mut show: impl FnMut(Found),
 ) -> Result<Checked> {
     let (journal_dir, segments_dir) = (dir.join(JOURNAL), dir.join(SEGMENTS));
-    // Before the lock: no file is made where there is no data directory.
+    // Checked before locking, so that no lock file is created outside a data directory.
     let states = dir.join(checkpoint::NAME);
     let opened = disk.open(&states).during("open", &states);
     let is_manifest = |name: &&str| disk.open(&dir.join(name)).is_ok();
@@ -128,13 +132,13 @@ fn check_parts(
         opened?;
     }
     let _lock = match lock(disk, dir) {
-        // Nobody writes there, and no lock can be taken.
+        // On a read-only file system there is no writer, and no lock can be taken.
         Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::ReadOnlyFilesystem => {
             None
         }
         locked => Some(locked?),
     };
-    // The manifest names the files that were in a directory which is gone.
+    // If a subdirectory is missing, the manifest reports its files as lost.
     let list = |dir: &Path| match disk.list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound && expects_files => Ok(Vec::new()),
         listed => listed.during("list", dir),
@@ -278,7 +282,7 @@ fn check_segments(
     Ok(())
 }
 
-/// A file that may be a gibibyte, but seldom is.
+/// Reads a whole file into memory. It can be as large as 1 GiB, but rarely is.
 fn read_whole(disk: &dyn Disk, path: &Path) -> Result<Bytes> {
     let file = disk.open(path).during("open", path)?;
     let len = file.len().during("stat", path)?;

@@ -1,8 +1,22 @@
-//! The last durable state of each store: small opaque blobs in one append-only file that is rewritten
-//! when more than half of it is dead.
+//! Checkpoints: the last durable state of each store, as small opaque blobs in one append-only
+//! file.
 //!
-//! Knows sets of blobs that become durable together; not what is in them. Beside them it keeps the highest
-//! index of each stream and the last journal file, so that no number that it covers is given out twice.
+//! Each checkpoint has a *covered index*: the highest index of the store's stream whose effects it
+//! includes. After a restart the owner loads the checkpoint and applies the effects of later
+//! records. A checkpoint never replaces one that covers more, so concurrent writers cannot move a
+//! store's state backwards.
+//!
+//! Checkpoints are appended in *sets*. A set counts only if all its frames are intact, and it is
+//! synced before the next one begins. A crash therefore leaves at most one torn set, at the end,
+//! which is cut off when the file is opened. An invalid frame that is followed by a later set was
+//! durable once, so it is reported as damage.
+//!
+//! The file also holds the highest index of each stream and the id of the last released journal
+//! file. These numbers are therefore never used again, even when the records that carried them are
+//! gone.
+//!
+//! When more than half of the file is superseded, the live entries are written to a new file, which
+//! is synced and then renamed over the old one.
 
 mod format;
 
@@ -23,7 +37,8 @@ use crate::manifest::Manifest;
 
 pub(crate) const NAME: &str = "checkpoints";
 const REWRITTEN_NAME: &str = "checkpoints.new";
-/// A blob is O(exceptions) of a queue; this only keeps it within the format's 32 bits.
+/// A queue's blob grows only with the exceptions that it lists. This bound just keeps its length
+/// within the format's 32 bits.
 const BLOB_BYTES_MAX: u64 = 1 << 30;
 
 /// The state of a store as its owner wrote it.
@@ -31,7 +46,7 @@ const BLOB_BYTES_MAX: u64 = 1 << 30;
 pub struct Checkpoint {
     /// Highest index of the store's stream whose effects are in the blob.
     pub covered: u64,
-    /// Opaque.
+    /// The state, in the owner's encoding.
     pub blob: Bytes,
 }
 
@@ -43,8 +58,8 @@ pub struct Checkpoints {
     rewrite_bytes_min: u64,
     manifest: Arc<Manifest>,
     state: Mutex<State>,
-    /// Removals that are not written yet; apart, so that a removal waits for no sync. Bounded by the
-    /// number of stores.
+    /// Removals that are not written yet. They have their own lock, so that `remove` never waits
+    /// for a sync. Bounded by the number of stores.
     removed: Mutex<HashSet<StoreId>>,
 }
 
@@ -86,7 +101,8 @@ impl Checkpoints {
         let reader = SetReader::open(&*file, &path)?;
         let is_older = reader.format < format::FORMAT;
         state.bytes = reader.read(|entry| state.apply(entry))?;
-        // A torn set at the end is cut; what a killed process wrote may not be durable yet.
+        // Cut off a torn set. Then sync, because what a killed process wrote may not be durable
+        // yet.
         file.set_len(state.bytes).during("truncate", &path)?;
         file.sync().during("sync", &path)?;
         // An upgrade counts as a set, so that a copy from before it is recognized as older.
@@ -107,14 +123,14 @@ impl Checkpoints {
         Ok(checkpoints)
     }
 
-    /// Makes the states durable, all or none: (store, covered index, blob). A state that covers less than
-    /// the one that is there is left out: it was taken before that one, by somebody who was slower.
+    /// Makes a set of checkpoints durable, atomically. Each is (store, covered index, blob). One
+    /// that covers less than the stored checkpoint is skipped: a slower writer took it earlier.
     pub fn put(&self, set: &[(StoreId, u64, &[u8])]) -> Result<()> {
         self.put_all(set, &[], None)
     }
 
-    /// `put` before a journal file is given up: with it the highest indexes of streams and the file's own
-    /// number, none of which may ever be given out again.
+    /// As `put`, before a journal file is released. Also saves the highest index of each stream and
+    /// the file's id, none of which may be used again.
     pub(crate) fn put_before_release(
         &self,
         set: &[(StoreId, u64, &[u8])],
@@ -166,7 +182,8 @@ impl Checkpoints {
             writer.file(given_up)?;
             entries.push(Entry::File(given_up));
         }
-        // After the states: a store that was removed while its state was on the way stays removed.
+        // After the checkpoints, so that a store that was removed while its checkpoint was being
+        // taken stays removed.
         for store in removed {
             writer.remove(store)?;
             entries.push(Entry::Remove(store));
@@ -185,7 +202,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// The last state of the store.
+    /// Returns the last checkpoint of the store.
     pub fn get(&self, store: StoreId) -> Result<Option<Checkpoint>> {
         if self.removed.lock().contains(&store) {
             return Ok(None);
@@ -201,7 +218,7 @@ impl Checkpoints {
         }))
     }
 
-    /// Index that the last state of the store covers; reads no file.
+    /// Returns the index that the store's last checkpoint covers, without reading the file.
     pub fn covered(&self, store: StoreId) -> Option<u64> {
         self.state
             .lock()
@@ -210,7 +227,7 @@ impl Checkpoints {
             .map(|place| place.covered)
     }
 
-    /// Every store that has a state, in no order.
+    /// Returns every store that has a checkpoint, in no particular order.
     pub fn stores(&self) -> Vec<StoreId> {
         let state = self.state.lock();
         let removed = self.removed.lock();
@@ -222,8 +239,8 @@ impl Checkpoints {
             .collect()
     }
 
-    /// The store is gone. Costs no write: it becomes durable with the next set, and a restart before
-    /// that shows the store once more.
+    /// Removes the store's checkpoint without writing. The removal becomes durable with the next
+    /// set; after a restart before that, the store appears again.
     pub fn remove(&self, store: StoreId) {
         self.removed.lock().insert(store);
     }
@@ -233,7 +250,7 @@ impl Checkpoints {
         self.state.lock().last.clone()
     }
 
-    /// The youngest journal file that was given up, as of the last set.
+    /// The id of the newest released journal file, as of the last set.
     pub(crate) fn last_file(&self) -> FileId {
         self.state.lock().last_file
     }
@@ -249,7 +266,7 @@ impl Checkpoints {
         self.state.lock().bytes
     }
 
-    /// Copies what lives into a fresh file that takes the old one's place.
+    /// Copies the live entries into a new file, which replaces the old one.
     fn rewrite(&self, state: &mut State) -> Result<()> {
         let old = Arc::clone(&state.file);
         let old_path = self.dir.join(NAME);
@@ -305,8 +322,8 @@ impl State {
     }
 }
 
-/// Writes a checkpoint file beside the real one and puts it in its place: whole or not at all. `fill`
-/// writes behind the header and answers the end.
+/// Writes a checkpoint file under a temporary name and renames it, so that it is replaced
+/// atomically. `fill` writes the content after the header and returns the end offset.
 fn create(
     disk: &dyn Disk,
     dir: &Path,
@@ -345,12 +362,12 @@ pub(crate) fn read_serial(file: &dyn DiskFile, path: &Path) -> Result<Option<u64
     Ok(Some(last))
 }
 
-/// The last state of each store in a checkpoint file, in order.
+/// Returns the last checkpoint of each store in a checkpoint file, ordered by store.
 pub(crate) fn read_states(file: &dyn DiskFile, path: &Path) -> Result<Vec<(StoreId, Checkpoint)>> {
     states_of(file, path, SetReader::open(file, path)?)
 }
 
-/// The same, from what comes before the damage at `end`.
+/// As `read_states`, but reads only the part before the damage at `end`.
 pub(crate) fn read_states_before(
     file: &dyn DiskFile,
     path: &Path,
@@ -385,8 +402,8 @@ fn states_of(
     states.collect()
 }
 
-/// Writes an empty set, not synced, which the next set overwrites. Once it is on the disk it says that what
-/// comes before was durable: damage there is no torn write.
+/// Writes an empty set without syncing it; the next set overwrites it. Once on disk it proves that
+/// everything before it was durable, so damage there cannot be mistaken for a torn write.
 fn vouch(file: &dyn DiskFile, path: &Path, end: u64) -> Result<()> {
     SetWriter::new(file, path, end).finish().map(|_| ())
 }

@@ -4,20 +4,20 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-/// A stretch that does not read back as written.
+/// A byte range of a file that does not read back as it was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// The file.
     pub path: PathBuf,
-    /// Where it begins.
+    /// The offset of the first damaged byte.
     pub offset: u64,
-    /// Where something begins that can be read again; the end of the file when nothing does.
+    /// The offset at which readable data resumes, or the end of the file if there is none.
     pub until: u64,
-    /// What was expected there.
+    /// A description of the damage.
     pub what: &'static str,
 }
 
-/// What one file holds, for the walks of the other modules.
+/// The contents of the file that is being checked, and the list that collects its damage.
 pub(crate) struct Walk<'a> {
     pub(crate) path: &'a Path,
     pub(crate) bytes: &'a Bytes,

@@ -12,11 +12,12 @@ pub(crate) const JOURNAL: &str = "journal";
 pub(crate) const SEGMENTS: &str = "segments";
 pub(crate) const PAGED: &str = "paged";
 const LOCK: &str = "lock";
-/// Longest wait for a process that was killed, and is not gone yet.
+/// How long to wait for the lock of a killed process that has not exited yet.
 const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 const LOCK_RETRY_EVERY: Duration = Duration::from_millis(50);
 
-/// Takes the folder for this process. One that was killed keeps it until the system has taken its memory back.
+/// Locks the directory for this process. A killed process keeps its lock until the kernel has
+/// reclaimed its memory, so this retries for a while.
 pub(crate) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DiskLock>> {
     let path = dir.join(LOCK);
     let patience_ends = Instant::now() + LOCK_PATIENCE;

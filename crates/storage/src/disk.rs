@@ -1,7 +1,7 @@
-//! The one door to files: a trait that tests can fake, and the real thing over system calls.
+//! The file system interface [`Disk`], and [`RealDisk`], which implements it with system calls.
 //!
-//! Knows paths and bytes, not what is in them. All other files of this crate reach the disk through it,
-//! so that torn writes, lost syncs and full disks can be played.
+//! The rest of this crate accesses files only through the trait, so that tests can simulate torn
+//! writes, lost syncs and full disks.
 
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
@@ -12,38 +12,38 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-/// Bound of one gathered write; Linux takes 1,024 parts in one call.
+/// The most parts in one vectored write. Linux accepts 1,024 per call.
 pub const WRITE_PARTS_MAX: usize = 1024;
 
-/// What a file for blocks takes and gives: multiples of this. No disk in use has larger sectors.
+/// The alignment that [`Disk::open_for_blocks`] requires. No disk in use has larger sectors.
 pub const BLOCK_BYTES: u64 = 4096;
 
 /// A directory tree with durable files.
 pub trait Disk: Send + Sync + Debug {
-    /// Creates the directory and its parents unless there.
+    /// Creates the directory and its parents, unless they exist.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// Names of the files in a directory, in no order.
+    /// Returns the names of the files in a directory, in no particular order.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Creates a file that must not exist yet; its name is durable after `sync_dir`.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens an existing file for whole blocks only: offsets and lengths are multiples of [`BLOCK_BYTES`], and
-    /// so are addresses in memory. What is written may pass by the system's cache.
+    /// Opens an existing file for direct I/O, which may bypass the page cache. Offsets, lengths and
+    /// memory addresses must be multiples of [`BLOCK_BYTES`].
     fn open_for_blocks(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         self.open(path)
     }
     /// Renames within a directory, replacing the target; durable after `sync_dir`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Gives a file a second name, which must not exist yet; durable after `sync_dir`. `Unsupported` when
-    /// files can have only one.
+    /// Creates a hard link, whose name must not exist yet; durable after `sync_dir`. Fails with
+    /// `Unsupported` if the file system has no hard links.
     fn link(&self, _file: &Path, _name: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Removes a name, and the file with its last one; durable after `sync_dir`.
+    /// Unlinks a name, which deletes the file if it was the last link; durable after `sync_dir`.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// As `remove`, for a large file that nobody reads any more. May take longer, so that others need not wait:
-    /// until it is urgent.
+    /// As `remove`, for a large file that is no longer being read. May free it gradually so that
+    /// other I/O is not delayed, until `is_urgent` returns true.
     fn remove_gently(&self, path: &Path, _is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         self.remove(path)
     }
@@ -51,7 +51,8 @@ pub trait Disk: Send + Sync + Debug {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes everything below the directory durable, also what a killed process wrote before.
     fn sync_tree(&self, dir: &Path) -> io::Result<()>;
-    /// Takes an exclusive lock for as long as the answer lives; `WouldBlock` when another has it.
+    /// Takes an exclusive lock, which is held until the result is dropped. Fails with `WouldBlock`
+    /// if the lock is already held.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
     /// Bytes that may still be written to the file system of the directory.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
@@ -60,19 +61,19 @@ pub trait Disk: Send + Sync + Debug {
 /// A lock that ends when it is dropped.
 pub trait DiskLock: Send + Sync + Debug {}
 
-/// An open file. All calls take `&self`: positions are arguments.
+/// An open file. All methods take `&self`, because offsets are arguments.
 pub trait DiskFile: Send + Sync + Debug {
-    /// Writes the parts one after the other; may write less, as the system call may.
+    /// Writes the parts consecutively. Like the system call, it may write only some of the bytes.
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
-    /// Reads up to the length of `into`; zero at the end of the file.
+    /// Reads at most the length of `into`. Returns 0 at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Makes all written bytes durable, and the length needed to read them back.
     fn sync(&self) -> io::Result<()>;
-    /// Cuts or extends (by zeros) the file.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// How many names the file has.
+    /// The number of hard links to the file.
     fn names(&self) -> io::Result<u64> {
         Ok(1)
     }
@@ -82,7 +83,7 @@ pub trait DiskFile: Send + Sync + Debug {
     }
 }
 
-/// Reads until `into` is full or the file ends; answers the bytes read.
+/// Reads until `into` is full or the file ends. Returns the number of bytes read.
 pub(crate) fn read_full_at(file: &dyn DiskFile, into: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut done = 0;
     while let Some(rest) = into.get_mut(done..).filter(|rest| !rest.is_empty()) {
@@ -96,7 +97,7 @@ pub(crate) fn read_full_at(file: &dyn DiskFile, into: &mut [u8], offset: u64) ->
     Ok(done)
 }
 
-/// Writes all parts, however often the system takes only some of them.
+/// Writes all parts, continuing after short writes.
 pub(crate) fn write_all_at(
     file: &dyn DiskFile,
     parts: &mut [IoSlice<'_>],
@@ -120,10 +121,10 @@ pub(crate) fn write_all_at(
     Ok(())
 }
 
-/// What [`Disk::remove_gently`] gives back at a time.
+/// Bytes that [`Disk::remove_gradually`] frees in one step.
 const FREED_AT_ONCE_BYTES: u64 = 512 << 10;
 
-/// The file system of the machine.
+/// The local file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
@@ -146,7 +147,7 @@ impl Disk for RealDisk {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir)? {
-            // A name that is not UTF-8 is none of ours.
+            // This crate creates no names that are not UTF-8.
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }
@@ -165,7 +166,7 @@ impl Disk for RealDisk {
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let opened = match OpenOptions::new().read(true).write(true).open(path) {
-            // What became read-only after a fault can still be looked at.
+            // A file system that became read-only after an error can still be read.
             Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => File::open(path),
             opened => opened,
         };
@@ -188,8 +189,8 @@ impl Disk for RealDisk {
         std::fs::remove_file(path)
     }
 
-    /// A device that is told of all freed blocks at once keeps the journal waiting for tens of milliseconds, and so
-    /// does one that is told of piece after piece without a break. So it is left to others half of the time.
+    /// Discarding all freed blocks at once stalls the journal for tens of milliseconds, and so does
+    /// discarding them in steps without a pause. So each step is followed by an equally long pause.
     fn remove_gently(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         let file = self.open(path)?;
         self.remove(path)?;
@@ -198,9 +199,10 @@ impl Disk for RealDisk {
         let Some(dir) = path.parent().filter(|_| steps > 1 && is_last_name) else {
             return Ok(());
         };
-        // If its name came back after a crash, it would have to be whole.
+        // Make the unlink durable first, or a crash could bring the name back with a truncated
+        // file.
         self.sync_dir(dir)?;
-        // What cannot be cut off goes when the file is closed.
+        // Whatever is not truncated here is freed when the file is closed.
         for left in (1..steps).rev() {
             let began = Instant::now();
             if is_urgent() || file.set_len(left * FREED_AT_ONCE_BYTES).is_err() {

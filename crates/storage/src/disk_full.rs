@@ -1,8 +1,9 @@
-//! A disk that waits instead of failing while the file system is full or no file descriptor is free.
+//! A disk wrapper that retries instead of failing while the file system is full or no file
+//! descriptor is free.
 //!
-//! A write that found no space, or an open that found no descriptor, has promised nothing, so it may be
-//! tried again. A failed sync never is. Before the storage runs, and when it is being shut down, these
-//! shortages are errors like any other.
+//! A write that found no space, or an open that found no descriptor, has promised nothing, so it
+//! can be retried. A failed sync is never retried. Before the storage has started, and while it
+//! shuts down, these shortages are ordinary errors.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::Path;
@@ -17,7 +18,7 @@ use crate::disk::{Disk, DiskFile, DiskLock};
 
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
-/// Who waits for room on the disk.
+/// Retries operations that lack disk space or a file descriptor, and counts those that are waiting.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
     patient: AtomicBool,
@@ -27,19 +28,19 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// From here on a full disk is waited for.
+    /// From now on a shortage is retried instead of returned as an error.
     pub(crate) fn be_patient(&self) {
         self.patient.store(true, Ordering::Release);
     }
 
-    /// Whoever waits fails, and nobody waits any more.
+    /// Disables retries. Operations that are waiting make one last attempt.
     pub(crate) fn give_up(&self) {
         self.patient.store(false, Ordering::Release);
         *self.given_up.lock() = true;
         self.wake.notify_all();
     }
 
-    /// Whether a write waits for room.
+    /// Whether an operation is waiting for disk space or a file descriptor.
     pub(crate) fn is_missing(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
@@ -122,7 +123,7 @@ fn lacks_descriptor(error: &io::Error) -> bool {
     )
 }
 
-/// The disk of a storage, with patience.
+/// A disk whose operations are retried during a shortage.
 #[derive(Debug)]
 pub(crate) struct PatientDisk {
     pub(crate) disk: Arc<dyn Disk>,
@@ -178,7 +179,8 @@ impl Disk for PatientDisk {
 
     fn remove_gently(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         match self.disk.remove_gently(path, is_urgent) {
-            // A plain removal needs no descriptor. The first attempt may have removed the name already.
+            // A plain removal needs no descriptor. The first attempt may have removed the name
+            // already.
             Err(error) if lacks_descriptor(&error) => match self.disk.remove(path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed,

@@ -1,6 +1,5 @@
-//! What can go wrong below, sorted by fault: the caller's, the machine's, ours.
-//!
-//! Variants are data; words for operators are made from them here and nowhere deeper.
+//! The errors of this crate. Their variants carry data, and the texts for operators are built only
+//! here.
 
 use std::any::Any;
 use std::io;
@@ -12,22 +11,22 @@ use thiserror::Error;
 
 use crate::loss::{Loss, summary};
 
-/// Everything that `storage` refuses or fails at.
+/// An error of the storage. Each variant says whose problem it is.
 #[derive(Debug, Error)]
 pub enum StorageError {
-    /// The operator's or caller's fault: an option out of its bounds.
+    /// Operator or caller error: an option is out of bounds.
     #[error("option {name} is {value}, but must be between {min} and {max}")]
     OptionOutOfBounds {
         /// Name of the field in `Options`.
         name: &'static str,
-        /// What was given.
+        /// The configured value.
         value: u64,
         /// Least allowed value.
         min: u64,
         /// Greatest allowed value.
         max: u64,
     },
-    /// The operator's fault: another process has this data directory.
+    /// Operator error: another process has locked this data directory.
     #[error("data directory {} is in use by another process (lock file {})", dir.display(), lock.display())]
     Locked {
         /// The data directory.
@@ -35,65 +34,66 @@ pub enum StorageError {
         /// The lock file within it.
         lock: PathBuf,
     },
-    /// The operator's fault: written by a newer release.
+    /// Operator error: the file was written by a newer release.
     #[error("{} has format version {found}, but this release supports only versions up to {known}", path.display())]
     NewerFormat {
         /// The file.
         path: PathBuf,
-        /// The format it names.
+        /// The format version of the file.
         found: u16,
         /// The newest format this release reads.
         known: u16,
     },
-    /// The operator's fault: a file is gone without which the others mean nothing.
+    /// Operator error: the checkpoint file is missing, and the other files cannot be interpreted
+    /// without it.
     #[error("{} is missing, but the data directory contains journal files or segments", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
     },
-    /// The operator's fault: files were deleted, truncated or replaced by older copies.
+    /// Operator error: files were deleted, truncated or replaced by older copies.
     #[error("stored data is lost: {}", summary(.0))]
     Lost(Vec<Loss>),
-    /// The caller's fault: an item larger than a segment can ever hold.
+    /// Caller error: an item is larger than any segment can hold.
     #[error("an item of {bytes} bytes exceeds the maximum of {bytes_max}")]
     ItemTooLarge {
         /// Bytes of the item.
         bytes: u64,
-        /// The bound it broke.
+        /// The maximum size.
         bytes_max: u64,
     },
-    /// The caller's fault: a location whose segment is gone or never was.
+    /// Caller error: a location refers to a segment that was removed or never existed.
     #[error("store {store:016x} has no segment {segment}")]
     NoSuchSegment {
         /// The store.
         store: u64,
-        /// The segment's sequence.
+        /// The segment's sequence number.
         segment: u32,
     },
-    /// The machine's fault: a system call failed.
+    /// System error: a system call failed.
     #[error("cannot {doing} {}: {source}", path.display())]
     Io {
-        /// What was tried, as a verb: "write", "sync".
+        /// The operation, as a verb: "write", "sync".
         doing: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the system call.
         source: io::Error,
     },
-    /// The machine's fault: bytes that were durable do not read back as written.
+    /// System error: bytes that were durable do not read back as they were written.
     #[error("{} is damaged at offset {offset}: {what}", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
         /// Where the damage begins.
         offset: u64,
-        /// What was expected there.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// The storage has failed before and takes no more work.
+    /// The storage failed earlier and accepts no more work.
     #[error(transparent)]
     Poisoned(#[from] Poisoned),
-    /// Our own or the owner's fault: one of the storage threads panicked.
+    /// A bug in this crate or in the owner: a storage thread panicked.
     #[error("a storage thread panicked: {0}")]
     Panicked(String),
     /// The storage is shut down, or was started already.
@@ -102,14 +102,14 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether a file or folder is not there.
+    /// Returns whether the error is an I/O error for a missing file or directory.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 }
 
-/// Why the storage takes no more work. After the first failed write or sync nothing is retried: what
-/// the disk holds can be known only by reading it afresh, that is by a restart.
+/// The reason why the storage accepts no more work. Nothing is retried after a failed write or
+/// sync, because only a restart, which reads the disk again, can establish what it holds.
 #[derive(Debug, Clone, Error)]
 #[error("storage stopped after a failure: {why}")]
 pub struct Poisoned {
@@ -117,10 +117,10 @@ pub struct Poisoned {
     pub why: Arc<str>,
 }
 
-/// Why a record is not taken.
+/// Why a record was not appended.
 #[derive(Debug, Clone, Error)]
 pub enum AppendError {
-    /// The caller's fault.
+    /// Caller error: the record is too large.
     #[error("a record of {bytes} bytes exceeds the maximum of {bytes_max}")]
     TooLarge {
         /// Payload bytes of the record.
@@ -131,14 +131,14 @@ pub enum AppendError {
     /// The journal is being shut down.
     #[error("the journal is closed")]
     Closed,
-    /// See `Poisoned`.
+    /// The storage failed earlier.
     #[error(transparent)]
     Poisoned(#[from] Poisoned),
 }
 
 pub(crate) type Result<T> = std::result::Result<T, StorageError>;
 
-/// Adds what was tried, and on what, to a failed system call.
+/// Adds the operation and the path to an I/O error.
 pub(crate) trait During<T> {
     fn during(self, doing: &'static str, path: &Path) -> Result<T>;
 }
@@ -153,7 +153,8 @@ impl<T> During<T> for io::Result<T> {
     }
 }
 
-/// Runs the body of a thread; a panic in it becomes an error. What it worked on must not be used again.
+/// Runs the body of a thread and turns a panic into an error. After a panic, the state that the
+/// body worked on must not be used again.
 pub(crate) fn guarded(body: impl FnOnce() -> Result<()>) -> Result<()> {
     match panic::catch_unwind(AssertUnwindSafe(body)) {
         Ok(result) => result,

@@ -31,7 +31,7 @@ pub const DURABLE_ENTRIES: [&str; 5] = [
 /// What [`extract`] copies.
 #[derive(Debug, Clone)]
 pub struct Selection {
-    /// The stores whose states and items are copied.
+    /// The stores whose checkpoints and items are copied.
     pub stores: BTreeSet<StoreId>,
     /// The stream whose records are copied. The stores must belong to it.
     pub stream: StreamId,
@@ -86,7 +86,7 @@ struct Destination<'a> {
     storage: &'a Storage,
     journal: Journal<()>,
     selection: &'a Selection,
-    /// The store that got the last item. Its file stays open until it is synced.
+    /// The store that received the last item. Its file stays open until it is synced.
     unsynced: Option<StoreId>,
     last_index: u64,
 }
@@ -144,7 +144,7 @@ impl Destination<'_> {
     }
 }
 
-/// The shutdown of the storage reports whether all records became durable.
+/// A sink that ignores all results. `Storage::shutdown` reports whether all records became durable.
 struct Unobserved;
 
 impl FlushSink<()> for Unobserved {

@@ -1,11 +1,13 @@
-//! Gives the system back what the process has freed. The allocator of the GNU library does so for the
-//! end of a heap only: below one buffer that lives, all that a deep queue needed would count as used for ever.
+//! Returns freed memory to the operating system.
 //!
-//! One of the two places of the workspace with unsafe code (the other is `amqp-server`'s `low_water`): the call has
-//! no other door.
+//! The glibc allocator trims only the top of a heap. Without these calls, one live buffer would
+//! keep all the memory below it resident forever, including everything that a deep queue once used.
+//!
+//! The calls have no safe wrapper, so this is one of the two places in the workspace with unsafe
+//! code. The other is `low_water` in `amqp-server`.
 
-/// Gives back every free page. The allocator stands still meanwhile, for milliseconds as a rule: not to be
-/// called often, nor by a thread that others wait for. Does nothing where the allocator is another one.
+/// Returns every free page to the system. This blocks the allocator, usually for milliseconds, so
+/// call it rarely and not on a thread that others wait for. Does nothing with another allocator.
 #[allow(
     unsafe_code,
     reason = "it takes no pointer and asks nothing of the caller"

@@ -1,8 +1,12 @@
-//! One journal for all who append on a node: records in, one write and one sync for all that waits,
-//! tags out in order.
+//! The journal: one write-ahead log shared by all streams of a node.
 //!
-//! Knows streams, indexes and bytes. The owner keeps the payloads it still needs; the journal forgets
-//! them once they are durable.
+//! [`Journal::append`] queues a record with a *tag*, a value of the caller's choice. The journal
+//! thread (`writer`) writes everything that is queued, syncs once, and passes the tags to the
+//! `FlushSink` in append order. Records that arrive during one sync form the next write, so group
+//! commit needs no timer. A *marker* takes a position in this order without being written.
+//!
+//! The journal drops a payload once it is durable. The owner keeps the payloads that it still
+//! needs.
 
 mod append_queue;
 mod blocks;
@@ -31,7 +35,7 @@ use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::owner::FlushSink;
 
-/// The bytes of one record, in one part or in several that lie one after the other on disk.
+/// The bytes of one record, in one part or in several that are written consecutively.
 #[derive(Debug, Clone)]
 pub enum Payload {
     /// One part.
@@ -70,18 +74,18 @@ impl Payload {
     }
 }
 
-/// What the journal is doing, for reports and pressure.
+/// The state of the journal, for statistics and backpressure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JournalStatus {
     /// Payload bytes appended and not yet durable.
     pub waiting_bytes: u64,
-    /// Bytes of the files that hold records: the one being written and the sealed ones.
+    /// Bytes of the files that hold records: the active file and the sealed ones.
     pub used_bytes: u64,
     /// Bytes of the files kept for recycling.
     pub free_bytes: u64,
-    /// Full files whose live items are not in segments yet.
+    /// Sealed files whose live items are not in segments yet.
     pub sealed_waiting: usize,
-    /// Whether the journal waits for such a file to be released before it can write on.
+    /// Whether the journal cannot write until a sealed file is released.
     pub starved: bool,
     /// Syncs of records since the start.
     pub syncs: u64,
@@ -89,10 +93,12 @@ pub struct JournalStatus {
     pub records: u64,
 }
 
-/// A handle to the journal; clones are the same journal. `T` is what comes back with each record.
+/// A handle to the journal. Clones refer to the same journal. `T` is the tag that is returned with
+/// each record.
 ///
-/// Appending never waits. What waits is bounded by the callers: they look at `has_room` before they take
-/// more work on (settles and the like excepted, whose number is bounded by what is unacked).
+/// Appending never blocks, so callers must bound the queue: they check `has_capacity` before they
+/// accept more work. Settlements and similar records are exempt, because the number of unacked
+/// messages bounds them.
 pub struct Journal<T> {
     waiting: Arc<Waiting<T>>,
     pool: Arc<Pool>,
@@ -119,9 +125,9 @@ impl<T> fmt::Debug for Journal<T> {
 }
 
 impl<T: Send + 'static> Journal<T> {
-    /// Appends a record and returns at once. When it is durable, the tag comes back through the sink,
-    /// in the order of appending over all streams. Indexes of a stream should rise; storage keeps
-    /// the highest and reports it after a restart, but does not insist.
+    /// Queues a record and returns at once. When the record is durable, its tag is passed to the
+    /// sink, in append order across all streams. The indexes of a stream should increase. This is
+    /// not enforced: the storage keeps the highest one and reports it after a restart.
     pub fn append(
         &self,
         stream: StreamId,
@@ -137,7 +143,8 @@ impl<T: Send + 'static> Journal<T> {
                 bytes_max: self.record_bytes_max,
             });
         }
-        // Summed here, so that appenders share the work and the journal thread only writes.
+        // The checksum is computed here, so that appenders share that work and the journal thread
+        // only writes.
         let record = Some(PendingRecord {
             bytes,
             crc: payload.crc(),
@@ -151,8 +158,8 @@ impl<T: Send + 'static> Journal<T> {
         })
     }
 
-    /// Takes a place in the order without being written: the tag comes back after all that were
-    /// appended before. Alone it waits for no sync.
+    /// Queues a marker, which is not written. Its tag is passed to the sink after the tags of
+    /// everything appended before it. A marker causes no sync of its own.
     pub fn append_marker(&self, stream: StreamId, index: u64, tag: T) -> Result<(), AppendError> {
         self.waiting.append(Pending {
             tag,
@@ -162,7 +169,8 @@ impl<T: Send + 'static> Journal<T> {
         })
     }
 
-    /// Whether less than `Options::waiting_bytes_high` waits. If not, publishers should be held.
+    /// Returns whether less than `Options::waiting_bytes_high` is queued. If not, publishers should
+    /// be blocked.
     pub fn has_room(&self) -> bool {
         self.waiting.bytes() < self.waiting_bytes_high
     }
@@ -172,17 +180,18 @@ impl<T: Send + 'static> Journal<T> {
         self.waiting.bytes()
     }
 
-    /// Largest payload that `append` takes.
+    /// The largest payload that `append` accepts.
     pub fn record_bytes_max(&self) -> u64 {
         self.record_bytes_max
     }
 
-    /// For what must be written before there is an owner who could make room: the journal may go beyond the cap.
+    /// Lets the journal exceed its cap by one increment. For records that must be written before an
+    /// owner is attached, when no file can be flushed yet.
     pub fn overdraw_once(&self) {
         self.pool.overdraw();
     }
 
-    /// A look at the journal.
+    /// Returns the current state of the journal.
     pub fn status(&self) -> JournalStatus {
         let pool = self.pool.status();
         JournalStatus {
@@ -196,31 +205,31 @@ impl<T: Send + 'static> Journal<T> {
         }
     }
 
-    /// Why the journal takes nothing any more, if it has failed.
+    /// Returns the failure that stopped the journal, if there was one.
     pub fn poisoned(&self) -> Option<Poisoned> {
         self.waiting.poisoned().cloned()
     }
 
-    /// Highest index of the stream, markers and everything before the start included; 0 when there is
-    /// none. No checkpoint covers a higher one.
+    /// Returns the highest index of the stream, including markers and records of earlier runs, or 0
+    /// if there is none. No checkpoint covers a higher index.
     pub fn last_index(&self, stream: StreamId) -> u64 {
         self.waiting.last_index(stream)
     }
 
-    /// Asks for the current file to be sealed although it is not full, so that what lives in it is
-    /// flushed. Does nothing when the file holds no record.
+    /// Requests that the active file be sealed although it is not full, so that its live items are
+    /// flushed. Does nothing if the file holds no record.
     pub fn seal(&self) {
         self.waiting.request_seal();
     }
 }
 
-/// The journal as the rest of storage sees it, whatever its tags are.
+/// The journal as the rest of this crate uses it, without the tag type.
 pub(crate) trait Door: Send + Sync {
     /// Highest index of each stream.
     fn last_indexes(&self) -> Vec<(StreamId, u64)>;
-    /// Takes no more; what waits is still written.
+    /// Refuses further appends. Queued records are still written.
     fn close(&self);
-    /// Storage failed elsewhere: the journal stops as if it had failed itself.
+    /// Stops the journal because another part of the storage has failed.
     fn poison(&self, error: &StorageError);
     fn poisoned(&self) -> Option<Poisoned>;
 }
@@ -248,7 +257,7 @@ impl<T: Send + 'static> Door for Waiting<T> {
     }
 }
 
-/// A journal that runs.
+/// The handles of a journal that has been started.
 pub(crate) struct Started<T> {
     pub(crate) journal: Journal<T>,
     pub(crate) door: Arc<dyn Door>,

@@ -1,7 +1,28 @@
-//! Durable bytes: one journal for all who append, segments for what outlives its journal file,
-//! checkpoints for what was decided, and the recovery of all three.
+//! Durable storage for one node: a journal shared by all writers, segments for data that outlives
+//! its journal file, checkpoints, and crash recovery.
 //!
-//! Knows bytes, streams and items. Must not know AMQP, queues, Raft, or what a payload means.
+//! # Terms
+//!
+//! - A *stream* is a log with its own indexes, such as that of one replica group. A *record* is one
+//!   entry of a stream. All streams append to the same *journal*, a sequence of files.
+//! - A *store* is the stored data of one queue. An *item* is one message of a store. It is *live*
+//!   until it is *released*, and *dead* afterwards.
+//! - A *segment* is an append-only file with items of one store.
+//! - A *checkpoint* is the saved state of a store, with the highest stream index that it covers.
+//! - The *owner* is the layer above, which knows which items are live. It implements [`Owner`].
+//! - A journal file that takes no more records is *sealed*. *Flushing* it moves its live items to
+//!   segments and writes checkpoints, so that the file can be recycled.
+//! - The *manifest* lists the files that must exist, so that lost files are detected.
+//!
+//! # Entry points
+//!
+//! [`Storage`] opens, starts and stops a data directory. [`Recovery`] replays it, [`Journal`]
+//! appends records, and [`SegmentStore`] reads and releases items. [`check()`], [`accept_loss`] and
+//! [`extract()`] work on a directory that no broker is using. All file access goes through
+//! [`Disk`]. `on-disk.md` describes the file formats.
+//!
+//! Records, items and checkpoints are opaque bytes here. This crate must not depend on AMQP, queues
+//! or Raft.
 
 mod error;
 mod location;

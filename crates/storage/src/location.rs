@@ -1,25 +1,24 @@
-//! Where bytes lie and whose they are: the small values that every other file of this crate speaks.
-//!
-//! They are handed to owners and back; nothing here knows a file name, a format or what the bytes mean.
+//! The ids and positions that this crate exchanges with its owner.
 
 use std::fmt;
 
-/// Whose record a journal record is: a replica group, the metadata group, a local lane. Owners number
-/// them; storage only keeps them apart.
+/// Identifies the log that a journal record belongs to: that of a replica group, the metadata group
+/// or a local group. The owner assigns the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u32);
 
-/// Whose items a set of segments holds: one per queue. Never given out twice by its owner, not even
-/// after the queue is gone, so that an orphan on disk can be told from a successor.
+/// Identifies a set of segments; there is one per queue. The owner never reuses an id, even after
+/// the queue is deleted, so that orphaned files cannot be mistaken for those of a new queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub u64);
 
-/// One generation of a journal file. Ever increasing over the life of a data directory: a recycled
-/// file gets a fresh one, so a stale record in it can never pass for a live one.
+/// Identifies one generation of a journal file. Ids only increase over the life of a data
+/// directory. A recycled file gets a new one, so its stale records can never be mistaken for
+/// current ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId(pub u64);
 
-/// Where the payload of a journal record lies. 16 bytes.
+/// The position of a record's payload in the journal. 16 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The file, valid until its release is reported (`Owner::released`).
@@ -30,10 +29,11 @@ pub struct Position {
     pub len: u32,
 }
 
-/// Where an item lies in the segments of its store. 12 bytes, meaningful only with the `StoreId`.
+/// The location of an item in the segments of its store. 12 bytes, and meaningful only together
+/// with the `StoreId`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Location {
-    /// Sequence of the segment within its store; higher is younger.
+    /// The sequence number of the segment within its store. Higher is newer.
     pub segment: u32,
     /// First byte of the item's frame (its header), counted from the start of the segment.
     pub offset: u32,
@@ -41,12 +41,13 @@ pub struct Location {
     pub len: u32,
 }
 
-/// Which segments of a store: those that survive a restart, or those that make room in memory.
+/// The two kinds of segments: those that survive a restart, and those that only free memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tier {
     /// Items that outlive their journal file.
     Durable,
-    /// Items paged out of memory that need not survive: never synced, emptied at the start.
+    /// Items that were paged out of memory and need not survive a restart. They are never synced,
+    /// and are deleted at startup.
     Paged,
 }
 

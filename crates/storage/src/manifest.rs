@@ -126,7 +126,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Stored>> {
             None => {}
         }
     }
-    // Of two equal copies this is the second one, which knows that it is mirrored.
+    // Of two equal copies this picks the second, which has `is_mirrored` set.
     Ok(valid.into_iter().max_by_key(|stored| stored.generation))
 }
 

@@ -1,8 +1,8 @@
-//! Moves items to segments for the background thread: from memory when a journal file is flushed or a store
-//! is paged out, from a half-dead segment when it is compacted.
+//! Moves items to segments for the background thread: from memory when a journal file is flushed or
+//! a store is paged out, and from a mostly dead segment when it is compacted.
 //!
-//! Knows the order that makes it safe: items durable at their new places → owner told → places that
-//! nobody wants given back. Not which items, nor why.
+//! A move is safe because of its order. The items are synced at their new locations, then the owner
+//! is given those locations, and only then are the unused locations released.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use crate::location::{Location, StoreId, Tier};
 use crate::owner::{LiveItem, Owner};
 use crate::segment::{Item, RecoveredItem, Run, SegmentStore};
 
-/// Item bytes after which the segments are synced and the owner is told, so that memory is given back
-/// while a large file is still being flushed.
+/// After this many item bytes the segments are synced and the owner is notified, so that memory is
+/// freed while a large file is still being flushed.
 const ROUND_BYTES: u64 = 16 << 20;
-/// Stores in such a round: each holds a file open until the sync.
+/// The most stores between two syncs. Each keeps a file open until the sync.
 const ROUND_STORES: usize = 128;
-/// Items of a segment that the owner is asked about at once; its lock is held for no longer.
+/// Items per call of `Owner::retain_live`. Bounds how long the owner holds its lock.
 const LIVING_SLICE: usize = 1_000;
-/// Bytes read at once from a segment that is compacted.
+/// The size of one read from a segment that is being compacted.
 const RUN_BYTES: usize = 256 << 10;
 
-/// Items that are in the segments of a tier but not durable there yet.
+/// Copies items to the segments of a tier, and tracks those that are not synced yet.
 pub(crate) struct Moving<'a> {
     tier: Tier,
     segments: &'a SegmentStore,
@@ -37,7 +37,7 @@ pub(crate) struct Moving<'a> {
 struct Moved {
     id: u64,
     to: Location,
-    /// Where it was, if that was a segment.
+    /// The previous location, if the item came from a segment.
     from: Option<Location>,
 }
 
@@ -93,7 +93,7 @@ impl<'a> Moving<'a> {
         Ok(())
     }
 
-    /// Makes all that was copied durable and tells the owner.
+    /// Syncs everything that was copied and gives the owner the new locations.
     pub(crate) fn finish(&mut self) -> Result<()> {
         let stores: Vec<StoreId> = self.stores.iter().map(|(store, _)| *store).collect();
         self.segments.sync(&stores)?;
@@ -102,7 +102,8 @@ impl<'a> Moving<'a> {
                 moved.iter().map(|moved| (moved.id, moved.to)).collect();
             let mut free = self.owner.relocated(self.tier, store, &places);
             free.sort_unstable();
-            // What was settled meanwhile has given its earlier place back itself.
+            // For an item that was settled meanwhile, the owner has already released the old
+            // location.
             let left = moved
                 .iter()
                 .filter(|moved| free.binary_search(&moved.to).is_err())
@@ -115,7 +116,7 @@ impl<'a> Moving<'a> {
         Ok(())
     }
 
-    /// Empties the worst segment of a store that holds too much that is dead.
+    /// Moves the live items out of the emptiest segment of a store that has too much dead data.
     pub(crate) fn compact(&mut self, store: StoreId) -> Result<()> {
         let Some(victim) = self.segments.victim(store)? else {
             return Ok(());
@@ -134,7 +135,7 @@ impl<'a> Moving<'a> {
         Ok(())
     }
 
-    /// Copies those of a segment's items that live; answers how many cannot be read.
+    /// Copies the live items among `items`. Returns how many of them were unreadable.
     fn copy_living(
         &mut self,
         store: StoreId,

@@ -1,6 +1,5 @@
-//! A bell for one sleeper: rings are remembered until heard, many of them count as one.
-//!
-//! Wakes the background thread. Knows nothing of what there is to do.
+//! A wake-up flag for the background thread. A notification is remembered until the next wait, and
+//! several notifications count as one.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ impl Bell {
         self.wake.notify_one();
     }
 
-    /// Returns at the next ring, at once if it rang since the last call.
+    /// Blocks until the next notification. Returns at once if there was one since the last wait.
     pub(crate) fn wait(&self) {
         let mut rung = self.rung.lock();
         while !*rung {

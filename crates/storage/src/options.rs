@@ -1,6 +1,5 @@
-//! The bounds of a data directory: sizes of files, tables and queues, each with its default and limits.
-//!
-//! Knows numbers only. Every queue, buffer and table of this crate is bounded by one of these.
+//! The size limits of a data directory, with their defaults and valid ranges. Every queue, buffer
+//! and table of this crate is bounded by one of them.
 
 use crate::error::{Result, StorageError};
 
@@ -12,30 +11,31 @@ const GIB: u64 = 1024 * MIB;
 /// protocol's usual 512 MiB. Offsets are 32 bits wide, so this also keeps a file below 4 GiB.
 pub const RECORD_BYTES_MAX: u64 = GIB;
 
-/// The highest file id, serial number or generation that a file may hold. They count up from 1, so a
-/// higher one is damage, and adding to it could overflow.
+/// The highest file id, serial number or generation that a file may hold. They count up from 1, so
+/// a higher one is damage, and adding to it could overflow.
 pub(crate) const COUNTER_MAX: u64 = 1 << 63;
 
-/// Sizes and bounds. `Options::default()` is what a broker uses.
+/// Size limits. The defaults, which a broker starts from, are given with each field.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Bytes of one journal file; 64 MiB.
     pub journal_file_bytes: u64,
-    /// Bytes of all journal files together; 256 MiB. Only a record larger than a file may exceed it,
-    /// by its own size and while no other file is in use.
+    /// The cap on all journal files together; 256 MiB. A record larger than a file may exceed it by
+    /// its own size, while no other file is in use. See also `Owner::applying_needs_writes` and
+    /// `Journal::exceed_cap_once`.
     pub journal_bytes_max: u64,
-    /// Bytes of full journal files that are not flushed yet although they could be; none. What dies within
-    /// so many bytes of appends is never copied. Its price is memory, and the time of a replay.
+    /// Bytes of sealed journal files whose flush is postponed; 0. An item that is released within
+    /// this many appended bytes is never copied. The cost is memory and a longer replay.
     pub journal_bytes_kept: u64,
     /// Payload bytes of one record; 32 MiB, at most `RECORD_BYTES_MAX`. A record larger than a file
     /// gets a file of its own size.
     pub record_bytes_max: u64,
-    /// Bytes appended and not yet durable above which `Journal::has_room` says no; 64 MiB.
+    /// Bytes appended and not yet durable at which `Journal::has_capacity` returns false; 64 MiB.
     pub waiting_bytes_high: u64,
     /// Bytes of one segment; 16 MiB. An item larger than that has a segment of its own.
     pub segment_bytes: u64,
-    /// Dead bytes that segments may hold beyond as many as live, over all stores together; 256 MiB. Each
-    /// store gets an equal share, at most one segment; beyond it its segments are compacted.
+    /// Dead bytes that segments may hold in excess of their live bytes, for all stores together;
+    /// 256 MiB. Each store gets an equal share, at most one segment. Above that it is compacted.
     pub dead_bytes_allowed: u64,
     /// Segment files kept open for reading and appending; 256.
     pub open_segments_max: usize,
@@ -60,10 +60,10 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Refuses what cannot work, naming the option and its limits.
+    /// Validates the options. The error names the invalid option and its limits.
     pub(crate) fn checked(self) -> Result<Self> {
         within("journal_file_bytes", self.journal_file_bytes, 4 * KIB, GIB)?;
-        // Two files at least: one that is written while the other is flushed.
+        // At least two files, so that one can be written while the other is flushed.
         let journal_bytes_min = 2 * self.journal_file_bytes;
         within(
             "journal_bytes_max",

@@ -1,6 +1,4 @@
-//! Requests to move a store's items from memory to its segments, for the background thread.
-//!
-//! Knows how much may stay; not who asks, nor which items go.
+//! Pending requests for the background thread to move a store's items from memory to its segments.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +11,7 @@ use crate::location::StoreId;
 pub(crate) struct PageOut(Mutex<BTreeMap<StoreId, u64>>);
 
 impl PageOut {
-    /// Asks; of several requests for one store the strictest counts.
+    /// Adds a request. Of several requests for one store, the smallest `keep_bytes` applies.
     pub(crate) fn ask(&self, store: StoreId, keep_bytes: u64) {
         let mut asked = self.0.lock();
         let kept = asked.entry(store).or_insert(keep_bytes);

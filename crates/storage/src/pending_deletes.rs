@@ -1,18 +1,17 @@
-//! Segments in which nothing lives, until the ends of their items are committed.
-//!
-//! Knows when one may be removed; not how.
+//! Dead segments that may not be deleted until the removals of their items are committed.
 
 use std::collections::BTreeMap;
 
 use crate::owner::{Ends, Owner};
 use crate::segment::Key;
 
-/// Bounded by the number of segments.
+/// The waiting segments, each with its commit check. Bounded by the number of segments.
 #[derive(Default)]
 pub(crate) struct Condemned(BTreeMap<Key, Option<Ends>>);
 
 impl Condemned {
-    /// One that is here already has had new items since, and waits for their ends.
+    /// Adds dead segments. If one is already listed, it has received new items since, and now waits
+    /// for their removals to commit.
     pub(crate) fn add(&mut self, segments: Vec<Key>, owner: &dyn Owner) {
         let waiting = segments
             .into_iter()
@@ -20,7 +19,7 @@ impl Condemned {
         self.0.extend(waiting);
     }
 
-    /// Those that may be removed now.
+    /// Takes the segments that may be deleted now.
     pub(crate) fn take_due(&mut self) -> Vec<Key> {
         let is_committed = |ends: &Ends| ends();
         let due = self

@@ -1,7 +1,19 @@
-//! What a data directory holds after a restart, and the replay of its journal.
+//! Recovery: gives the owner the checkpoints of a data directory and replays its journal.
 //!
-//! Finds and checks; decides nothing: the owner compares indexes with what its checkpoints cover.
-//! Everything here may be cut short by a kill and done again.
+//! `Storage::open` has already compared the directory with its manifest. The owner loads the
+//! checkpoints through [`Recovery`] and then calls [`Recovery::replay`], which passes it every
+//! record that is still in the journal, in order. The owner decides which records its checkpoints
+//! cover. Segments are not read here; `SegmentStore::recover` loads them on demand.
+//!
+//! A record is reported only after the sync that covers it, and a file is synced to its end before
+//! the next one is started. So only the newest file can end in a torn write, and nothing in that
+//! tail was ever reported. Recovery discards the tail by writing an end mark over its beginning. An
+//! invalid record that is known to have been durable, from a later record, a later file or the
+//! manifest, is damage and fails the start.
+//!
+//! The newest file is synced before the journal continues, because a killed process may have left
+//! it in the page cache only. All replayed files count as sealed and are flushed as usual; new
+//! records go to a new file. Every step can be interrupted by a crash and repeated.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::resume_unwind;
@@ -21,14 +33,14 @@ use crate::manifest::Manifest;
 use crate::segment::SegmentStore;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// Records go to the visitor in loads of about so many bytes.
+/// Records are passed to the visitor in batches of about this size.
 const LOAD_BYTES: usize = 1 << 20;
-/// Loads that were read and not visited. Whoever visits them keeps most, so that the bound is rather one of
-/// waste: half of the journal's usual cap.
+/// The most batches that are read ahead of the visitor: half of the journal's default cap. The
+/// visitor keeps most records anyway, so this mainly bounds the memory of those that it discards.
 const LOADS_AHEAD_MAX: usize = 128;
 
-/// A data directory that is open but not running: what was saved can be looked at, then the journal is
-/// replayed.
+/// A data directory that is open but not started. Read its checkpoints first, then replay its
+/// journal.
 #[derive(Debug)]
 pub struct Recovery {
     disk: Arc<dyn Disk>,
@@ -38,7 +50,7 @@ pub struct Recovery {
     manifest: Arc<Manifest>,
 }
 
-/// The proof that the journal was replayed, for `Storage::start`.
+/// The result of replaying the journal, which `Storage::start` requires.
 #[derive(Debug)]
 pub struct Replayed {
     pub(crate) next: FileId,
@@ -65,21 +77,22 @@ impl Recovery {
         }
     }
 
-    /// Every store that has a checkpoint or a segment, in order. What no owner knows any more should be
-    /// dropped.
+    /// Returns every store that has a checkpoint or a segment, in order. The owner should drop
+    /// those that it no longer knows.
     pub fn stores(&self) -> Vec<StoreId> {
         let mut stores: BTreeSet<_> = self.segments.stores().into_iter().collect();
         stores.extend(self.checkpoints.stores());
         stores.into_iter().collect()
     }
 
-    /// The last durable state of a store.
+    /// Returns the last checkpoint of a store.
     pub fn checkpoint(&self, store: StoreId) -> Result<Option<Checkpoint>> {
         self.checkpoints.get(store)
     }
 
-    /// Visits every record of the journal, in order. A torn tail of the newest file is cut; a bad
-    /// record elsewhere is an error that names file and offset. An error of the visitor ends the replay.
+    /// Visits every record of the journal, in order. A torn tail of the newest file is cut off. An
+    /// invalid record anywhere else is an error that names the file and offset. An error from the
+    /// visitor ends the replay.
     ///
     /// Another thread reads ahead of the visitor.
     pub fn replay<E: From<StorageError>>(
@@ -101,7 +114,7 @@ impl Recovery {
         })
     }
 
-    /// Hands on every record of the files in use.
+    /// Sends every record of the files in use to the visitor.
     fn read(&self, used: &[FileId], free: &[FileId], mut ahead: Ahead) -> Result<Replayed> {
         let mut replayed = Replayed {
             next: FileId(1),
@@ -110,7 +123,7 @@ impl Recovery {
             last: self.checkpoints.last_indexes(),
             records: 0,
         };
-        // A file that became a segment has left no name here.
+        // An adopted file has left no name in this directory, so its id comes from the checkpoints.
         let given_up = self.checkpoints.last_file();
         let last = used.iter().chain(free).copied().fold(given_up, FileId::max);
         replayed.next = FileId(last.0 + 1);
@@ -130,7 +143,7 @@ impl Recovery {
         Ok(replayed)
     }
 
-    /// Generations in use and generations of free files, each in order.
+    /// Returns the ids of the files in use and of the free files, each sorted.
     fn files(&self) -> Result<(Vec<FileId>, Vec<FileId>)> {
         let names = self.disk.list(&self.dir).during("list", &self.dir)?;
         let mut files: Vec<_> = names
@@ -153,7 +166,7 @@ impl Recovery {
         let path = pool::used_path(&self.dir, id);
         let file = self.disk.open(&path).during("open", &path)?;
         let scan = Scanner::open(&*file, &path, id, age)?.scan(|record| ahead.push(record))?;
-        // What the manifest lists was durable, so it is no torn tail.
+        // Everything that the manifest lists was durable, so it cannot be a torn tail.
         let (end, ended) = scan
             .as_ref()
             .map_or((0, false), |scan| (scan.end, scan.ended));
@@ -172,16 +185,16 @@ impl Recovery {
             return Ok(());
         };
         if age == Age::Newest {
-            // Read back, but perhaps only from the page cache of a process that was killed.
+            // The records may have been read from the page cache that a killed process left.
             file.sync().during("sync", &path)?;
             self.disk.sync_dir(&self.dir).during("sync", &self.dir)?;
         }
         if !scan.ended {
-            // What lies behind may be the torn rest of a write. The mark makes it meaningless for
-            // good, before a younger file makes this one count as complete.
+            // The rest of the file may be a torn write. The end mark invalidates it permanently,
+            // before a newer file makes this one count as complete.
             write_end(&*file, &path, id, scan.capacity, scan.end)?;
         }
-        // A file that has no room for an end mark is listed by its first record.
+        // A file without space for an end mark is listed with its first record.
         let last_record = match scan.end + record::RECORD_HEADER_BYTES <= scan.capacity {
             true => scan.end,
             false => record::FILE_HEADER_BYTES,
@@ -204,7 +217,7 @@ impl Recovery {
     }
 }
 
-/// What was read and is on its way to the visitor.
+/// Collects records into batches and sends them to the visitor.
 struct Ahead {
     loads: SyncSender<Vec<ReplayedRecord>>,
     load: Vec<ReplayedRecord>,
@@ -232,18 +245,19 @@ impl Ahead {
     fn send(&mut self) -> Result<()> {
         self.bytes = 0;
         let sent = self.loads.send(std::mem::take(&mut self.load));
-        // Only a visitor that failed listens no more, and then its own error is told.
+        // The receiver is gone only if the visitor failed, and then the visitor's error is
+        // returned.
         sent.map_err(|_| StorageError::WrongState("no longer being replayed"))
     }
 }
 
 impl Replayed {
-    /// Records that were visited.
+    /// The number of records that were visited.
     pub fn records(&self) -> u64 {
         self.records
     }
 
-    /// Highest index of the stream that was ever used, as far as anything durable depends on it.
+    /// Returns the highest index of the stream that any durable data depends on.
     pub fn last_index(&self, stream: StreamId) -> u64 {
         self.last.get(&stream).copied().unwrap_or(0)
     }
@@ -257,7 +271,7 @@ impl Replayed {
     }
 }
 
-/// A log line each second while a long replay runs.
+/// Logs progress once a second during a long replay.
 struct Progress<'a> {
     files: &'a [FileId],
     records: u64,
@@ -281,7 +295,7 @@ impl<'a> Progress<'a> {
     fn record(&mut self, record: &ReplayedRecord) {
         self.records += 1;
         self.bytes += u64::from(record.at.len);
-        // The clock is asked seldom; 64 records take well below a second.
+        // Read the clock only every 64 records, which take well under a second.
         if self.records.is_multiple_of(64) && self.told.elapsed() >= PROGRESS_EVERY {
             self.told = Instant::now();
             let files_done = self.files.partition_point(|file| *file < record.at.file);

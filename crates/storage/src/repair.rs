@@ -26,7 +26,7 @@ use crate::verify::{find_losses, open_existing};
 pub struct Repair {
     /// Later journal files are set aside, because their records depend on lost ones.
     pub last_journal_file: Option<FileId>,
-    /// Stores whose segments are set aside and whose states are dropped.
+    /// Stores whose segments are set aside and whose checkpoints are dropped.
     pub stores: Vec<StoreId>,
     /// Indexes that must not be used again, although their records may be lost.
     pub last_indexes: Vec<(StreamId, u64)>,
@@ -41,7 +41,7 @@ pub fn accept_loss(dir: &Path, repair: &Repair) -> Result<Vec<PathBuf>> {
     accept_loss_on(Arc::new(RealDisk), dir, repair)
 }
 
-/// The same on a disk of the caller's choice.
+/// As [`accept_loss`], on the given disk.
 pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<Vec<PathBuf>> {
     let _lock = lock(&*disk, dir)?;
     let (journal_dir, segments_dir) = (dir.join(JOURNAL), dir.join(SEGMENTS));

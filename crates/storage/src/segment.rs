@@ -1,8 +1,13 @@
-//! Items that outlive their journal file: append-only files per store, with an index at the end of each
-//! full one.
+//! Segments: append-only files, per store, for items that outlive their journal file.
 //!
-//! Knows stores and items, and which of them are dead; not what they are. A segment in which nothing lives is
-//! removed; a store whose segments are more than half dead says so, and is compacted.
+//! [`SegmentStore`] holds all segments of one tier. The newest segment of a store is *open* for
+//! appending. A full one is *closed* with a footer that indexes its items. An *adopted* segment is
+//! a former journal file. After a start, a segment is *loaded* on first use, which counts its
+//! items.
+//!
+//! A segment without live items is *dead*. The background thread marks it as a *pending delete* and
+//! removes it once the owner's removals are committed. A store whose segments are more than half
+//! dead is queued for compaction.
 
 mod accounting;
 mod adoption;
@@ -46,18 +51,19 @@ use crate::options::Options;
 /// compared with the length of the file.
 const UNCHECKED_READ_BYTES_MAX: usize = 4 << 20;
 
-/// An item to be kept.
+/// An item to append to a segment.
 #[derive(Debug, Clone, Copy)]
 pub struct Item<'a> {
-    /// The owner's number for it, unique within its store.
+    /// The id that the owner gave it, unique within its store.
     pub id: u64,
-    /// Opaque; comes back from `SegmentStore::recover`.
+    /// An opaque value that `SegmentStore::recover` returns.
     pub attributes: u64,
-    /// The bytes, in parts that lie one after the other on disk.
+    /// The bytes, in parts that are written consecutively.
     pub parts: &'a [&'a [u8]],
 }
 
-/// What a store has on disk. Segments that were not looked into since the start count as segments only.
+/// The disk usage of a store. Segments that have not been loaded since the start count only in
+/// `segments`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreUsage {
     /// Segment files.
@@ -66,48 +72,50 @@ pub struct StoreUsage {
     pub live_items: u64,
     /// Their bytes, without headers.
     pub live_bytes: u64,
-    /// Bytes of released items that still take room; in an adopted journal file all that is not live.
+    /// Bytes of released items that still take space. In an adopted file, all bytes that are not
+    /// live.
     pub dead_bytes: u64,
-    /// Bytes of the files, headers and footers of closed ones excepted.
+    /// Bytes of the files, without the headers and footers of closed ones.
     pub file_bytes: u64,
 }
 
-/// One segment of a store.
+/// The disk usage of one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentUsage {
-    /// Its sequence within the store, as in `Location`.
+    /// Its sequence number within the store, as in `Location`.
     pub segment: u32,
     /// Items that are not released.
     pub live_items: u64,
     /// Their bytes, without headers.
     pub live_bytes: u64,
-    /// Bytes of released items that still take room; in an adopted journal file all that is not live.
+    /// Bytes of released items that still take space. In an adopted file, all bytes that are not
+    /// live.
     pub dead_bytes: u64,
-    /// Bytes of the file, header and footer excepted.
+    /// Bytes of the file, without header and footer.
     pub file_bytes: u64,
 }
 
 /// All segments of one tier of a data directory.
 ///
-/// Appending and syncing is the background thread's work; reading and releasing is free to all. The
-/// latter two take no lock that is held across a system call.
+/// Appending and syncing are meant for the background thread. Any thread may read and release, and
+/// neither takes a lock that is held across a system call.
 #[derive(Debug)]
 pub struct SegmentStore {
     files: OpenFiles,
     segment_bytes: u64,
     dead_bytes_allowed: u64,
-    /// How many stores there are, so that each knows its share of what is allowed.
+    /// The number of stores, which determines each one's share of `dead_bytes_allowed`.
     store_count: AtomicU64,
-    /// Stores to be compacted, each once.
+    /// Stores that are queued for compaction, without duplicates.
     wasteful: Mutex<Vec<StoreId>>,
     /// Stores that have a segment.
     stores: Mutex<HashMap<StoreId, Arc<Store>>>,
-    /// Segments in which nothing lives, to be removed by the background thread.
+    /// Dead segments, for the background thread to remove.
     dead: Mutex<Vec<Key>>,
     bell: Arc<Bell>,
-    /// Whether the disk has said that files have one name only.
+    /// Whether the file system has refused a hard link.
     links_refused: AtomicBool,
-    /// Held for writing by a compaction.
+    /// Held for writing by a compaction, and for reading by `without_compaction`.
     pub(crate) places: RwLock<()>,
 }
 
@@ -119,7 +127,7 @@ struct Store {
 }
 
 impl SegmentStore {
-    /// Lists the segments on disk; looks into none. Those of the paged tier are removed instead.
+    /// Lists the segments on disk without loading any. Those of the paged tier are removed instead.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -167,8 +175,8 @@ impl SegmentStore {
         })
     }
 
-    /// Appends the items and answers their places, in order. They are live at once, and durable and
-    /// readable after `sync`.
+    /// Appends the items and returns their locations, in order. They count as live at once, and are
+    /// durable and readable after `sync`.
     pub fn append(&self, store: StoreId, items: &[Item<'_>]) -> Result<Vec<Location>> {
         loop {
             let held = self.store_or_new(store);
@@ -179,8 +187,8 @@ impl SegmentStore {
         }
     }
 
-    /// Nothing is compacted during the work: for whoever appends items, or notes places, that the owner does not answer for
-    /// yet. A compaction would take them for dead.
+    /// Runs `work` while no compaction can run. Use it to append items or record locations that the
+    /// owner does not report as live yet, which a compaction would treat as dead.
     pub fn without_compaction<T>(&self, work: impl FnOnce() -> T) -> T {
         let places = self.places.read();
         let done = work();
@@ -229,7 +237,7 @@ impl SegmentStore {
         Ok(())
     }
 
-    /// Reads one item and checks it.
+    /// Reads one item and verifies its checksum.
     pub fn read(&self, store: StoreId, location: &Location) -> Result<Bytes> {
         let frame_bytes = format::ITEM_HEADER_BYTES + u64::from(location.len);
         let run = self.read_run(store, location, frame_bytes as usize)?;
@@ -240,8 +248,8 @@ impl SegmentStore {
         })
     }
 
-    /// Reads the item and what lies behind it in its segment, up to `bytes_max` (at least the item). The
-    /// items of a store that were appended one after the other lie side by side.
+    /// Reads the item and the data after it in its segment: up to `bytes_max`, but at least the
+    /// item. Items of a store that were appended consecutively are adjacent on disk.
     pub fn read_run(&self, store: StoreId, first: &Location, bytes_max: usize) -> Result<Run> {
         let key = (store, first.segment);
         let path = self.files.path(key);
@@ -271,7 +279,7 @@ impl SegmentStore {
         })
     }
 
-    /// How many segments there are, those that were never looked into among them.
+    /// Returns the number of segments, including those that have not been loaded.
     pub fn segment_count(&self) -> u64 {
         let stores: Vec<_> = self.stores.lock().values().cloned().collect();
         let counts = stores
@@ -280,26 +288,27 @@ impl SegmentStore {
         counts.sum()
     }
 
-    /// Every store that has a segment, in no order.
+    /// Returns every store that has a segment, in no particular order.
     pub fn stores(&self) -> Vec<StoreId> {
         self.stores.lock().keys().copied().collect()
     }
 
-    /// What the store has on disk.
+    /// Returns the disk usage of the store.
     pub fn usage(&self, store: StoreId) -> StoreUsage {
         self.store(store)
             .map(|held| held.account.lock().usage())
             .unwrap_or_default()
     }
 
-    /// The segments of the store that were looked into since the start, oldest first.
+    /// Returns the usage of each segment of the store, oldest first. Segments that have not been
+    /// loaded since the start have zero counts.
     pub fn segments_of(&self, store: StoreId) -> Vec<SegmentUsage> {
         self.store(store)
             .map(|held| held.account.lock().each())
             .unwrap_or_default()
     }
 
-    /// What all stores have on disk.
+    /// Returns the disk usage of all stores together.
     pub fn usage_of_all(&self) -> StoreUsage {
         let stores: Vec<_> = self.stores.lock().values().cloned().collect();
         stores.iter().fold(StoreUsage::default(), |sum, held| {

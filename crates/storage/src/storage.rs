@@ -1,6 +1,5 @@
-//! A data directory as a whole: open, recover, start, stop.
-//!
-//! Wires the journal, the segments, the checkpoints and their two threads; decides nothing else.
+//! The life cycle of a data directory: open, recover, start and stop. [`Storage`] connects the
+//! journal, the segments and the checkpoints, and owns the journal and background threads.
 
 use std::fmt;
 use std::io;
@@ -32,14 +31,16 @@ use crate::recovery::{Recovery, Replayed};
 use crate::segment::SegmentStore;
 use crate::verify::find_losses;
 
-/// How long a stop waits for full journal files to be flushed so that the last records can be written.
+/// How long a shutdown waits for sealed journal files to be flushed, so that the last records can
+/// be written.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
 const DRAIN_POLL: Duration = Duration::from_millis(1);
 
-/// The durable bytes of a node. Two processes never share a directory: a lock file keeps them apart.
+/// The data directory of a node. A lock file prevents two processes from sharing it.
 ///
-/// `open`, look at what was saved, replay the journal, `start` it, `attach` the owner; at the end
-/// `shutdown`, while whoever applies records still runs. A storage that is dropped shuts down.
+/// Call `open`, read the checkpoints and replay the journal through [`Recovery`], call `start`,
+/// then `attach` the owner. Call `shutdown` while the threads that apply records are still running.
+/// Dropping the storage also shuts it down.
 pub struct Storage {
     disk: Arc<dyn Disk>,
     /// The same disk, but it fails instead of waiting when it is full.
@@ -55,7 +56,7 @@ pub struct Storage {
     room: Arc<Room>,
     stop: Arc<AtomicBool>,
     running: Mutex<Option<Running>>,
-    /// Given back when nothing is written any more.
+    /// Released when all writing has ended.
     lock: Mutex<Option<Box<dyn DiskLock>>>,
 }
 
@@ -66,21 +67,21 @@ struct Running {
     background: Option<JoinHandle<()>>,
 }
 
-/// Bytes on disk, for reports.
+/// Bytes on disk, for statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// Journal files, free ones too.
+    /// Journal files, including free ones.
     pub journal_bytes: u64,
-    /// Segments that were looked into since the start.
+    /// Segments that have been loaded since the start.
     pub segment_bytes: u64,
-    /// Items that were paged out and are gone with the process.
+    /// Paged-out items, which do not survive a restart.
     pub paged_bytes: u64,
     /// The checkpoint file.
     pub checkpoint_bytes: u64,
 }
 
 impl DiskUsage {
-    /// All of it.
+    /// Returns the sum of all parts.
     pub fn total_bytes(&self) -> u64 {
         self.journal_bytes + self.segment_bytes + self.paged_bytes + self.checkpoint_bytes
     }
@@ -95,12 +96,12 @@ impl fmt::Debug for Storage {
 }
 
 impl Storage {
-    /// Opens a data directory of this machine, and creates it if it is not there.
+    /// Opens a data directory on the local file system, and creates it if it does not exist.
     pub fn open(dir: &Path, options: Options) -> Result<(Self, Recovery)> {
         Self::open_on(Arc::new(RealDisk), dir, options)
     }
 
-    /// The same on a disk of the caller's choice.
+    /// As `open`, on the given disk.
     pub fn open_on(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovery)> {
         let options = options.checked()?;
         let room = Arc::new(Room::default());
@@ -110,7 +111,7 @@ impl Storage {
             room: Arc::clone(&room),
         });
         disk.create_dir(dir).during("create", dir)?;
-        // A relative name of one part lies in the working directory.
+        // The parent of a relative path with one component is the working directory.
         let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or(Path::new("."));
         match disk.sync_dir(parent) {
@@ -133,7 +134,7 @@ impl Storage {
             return Err(StorageError::Lost(losses));
         }
         let bell = Arc::new(Bell::default());
-        // Before the checkpoint file is created or upgraded: its format says that there is a manifest.
+        // Before the checkpoint file is created or upgraded, because its format implies a manifest.
         let manifest = Arc::new(Manifest::open(
             Arc::clone(&disk),
             dir,
@@ -181,8 +182,8 @@ impl Storage {
         Ok((storage, recovery))
     }
 
-    /// Starts the journal. What it makes durable is reported to the sink. The files that were replayed
-    /// stay until an owner is attached.
+    /// Starts the journal thread, which reports durable records to `sink`. The replayed files are
+    /// not flushed until an owner is attached.
     pub fn start<T: Send + 'static>(
         &self,
         replayed: Replayed,
@@ -223,8 +224,8 @@ impl Storage {
         Ok(started.journal)
     }
 
-    /// Starts the background thread, which asks the owner about each full journal file, those that
-    /// were replayed first. The owner is held until `shutdown`.
+    /// Starts the background thread, which flushes sealed journal files with the owner's help, the
+    /// replayed ones first. The owner is kept until `shutdown`.
     pub fn attach(&self, owner: Arc<dyn Owner>) -> Result<()> {
         let mut running = self.running.lock();
         let Some(running) = running
@@ -257,12 +258,12 @@ impl Storage {
         Ok(())
     }
 
-    /// The items that outlived their journal file.
+    /// The durable tier: items that outlived their journal file.
     pub fn segments(&self) -> &Arc<SegmentStore> {
         &self.segments
     }
 
-    /// The items that were paged out of memory and need not survive.
+    /// The paged tier: items that were paged out of memory and need not survive a restart.
     pub fn paged(&self) -> &Arc<SegmentStore> {
         &self.paged
     }
@@ -275,21 +276,22 @@ impl Storage {
         }
     }
 
-    /// Asks for all items of the store but the first `keep_bytes` of them to leave memory. Returns at
-    /// once; the background thread does it, and the owner learns of each move by `Owner::relocated`. A
-    /// request that is still waiting is joined with the next one.
+    /// Requests that the store's items be moved out of memory, except for the first `keep_bytes`.
+    /// Returns at once. The background thread moves them and reports each move through
+    /// `Owner::relocated`. A request that is still pending is merged with this one.
     pub fn page_out(&self, store: StoreId, keep_bytes: u64) {
         self.page_out.ask(store, keep_bytes);
         self.bell.ring();
     }
 
-    /// The saved states of stores.
+    /// The checkpoints of the stores.
     pub fn checkpoints(&self) -> &Arc<Checkpoints> {
         &self.checkpoints
     }
 
-    /// The store is gone for good: its items and its state go too. Writes nothing itself, so it may be
-    /// called under the owner's locks; after a kill the store may show up once more in `Recovery::stores`.
+    /// Deletes a store with its items and its checkpoint. It does no I/O itself, so it may be
+    /// called under the owner's locks. After a crash the store may appear in `Recovery::stores`
+    /// again.
     pub fn drop_store(&self, store: StoreId) {
         self.segments.drop_store(store);
         self.paged.drop_store(store);
@@ -299,7 +301,8 @@ impl Storage {
     /// Captures the durable files for a backup. No record is reported to the sink while
     /// `while_paused` runs, and none that was reported before is missing from the image.
     ///
-    /// Only one image may exist at a time, and every store must have been recovered since the start.
+    /// Only one image may exist at a time, and every store must have been recovered since the
+    /// start.
     ///
     /// # Errors
     /// The storage is not running, or its file system has no hard links.
@@ -336,7 +339,7 @@ impl Storage {
         }
     }
 
-    /// Whether a journal file that takes no more records, such as a replayed one, waits to be flushed.
+    /// Returns whether a sealed journal file, such as a replayed one, is waiting to be flushed.
     pub fn has_sealed_journal_files(&self) -> bool {
         let running = self.running.lock();
         running
@@ -349,12 +352,14 @@ impl Storage {
         self.disk.free_bytes(&self.dir).during("stat", &self.dir)
     }
 
-    /// Whether a write waits because the disk is full. It goes on by itself once there is room.
+    /// Returns whether an operation is waiting for disk space or a file descriptor. It resumes by
+    /// itself when the shortage ends.
     pub fn is_disk_full(&self) -> bool {
         self.room.is_missing()
     }
 
-    /// Whether to do without what only saves time: journal files that are kept for recycling are removed.
+    /// Sets whether disk space is low. While it is, free journal files are removed instead of kept
+    /// for recycling, and sealed ones are flushed without delay.
     pub fn be_frugal(&self, frugal: bool) -> Result<()> {
         let running = self.running.lock();
         running
@@ -362,7 +367,7 @@ impl Storage {
             .map_or(Ok(()), |running| running.pool.be_frugal(frugal))
     }
 
-    /// How long the syncs of the journal took; none before it is started.
+    /// Returns the durations of the journal's syncs; empty before it is started.
     pub fn sync_times(&self) -> SyncTimes {
         let running = self.running.lock();
         running
@@ -371,9 +376,9 @@ impl Storage {
             .unwrap_or_default()
     }
 
-    /// Takes no more records, makes durable and reports those that wait, and ends both threads. The
-    /// file that is being flushed is finished; the owner and the sink must still answer. Then the directory
-    /// may be opened again, whoever still holds this.
+    /// Refuses further records, syncs and reports the queued ones, and stops both threads. A flush
+    /// in progress is finished, so the owner and the sink must still respond. Afterwards the
+    /// directory can be opened again, even while this value still exists.
     pub fn shutdown(&self) -> Result<()> {
         let ended = self.end();
         self.lock.lock().take();
@@ -396,7 +401,7 @@ impl Storage {
         if let Some(poisoned) = running.door.poisoned() {
             return Err(poisoned.into());
         }
-        // Removals that no later set carried.
+        // Write the removals that no set has included yet.
         self.checkpoints.put(&[])?;
         if !had_owner {
             // Only the background thread syncs the segments that a killed process left.
@@ -416,8 +421,8 @@ impl Drop for Storage {
     }
 }
 
-/// Waits until the journal thread has written all. If it waits for a file that nobody releases, it is told
-/// to give up, after a while.
+/// Waits until the journal thread has written all records. If it is still waiting for a file or for
+/// disk space after the timeout, that wait is aborted.
 fn wait_for_journal(running: &Running, room: &Room) {
     let patience = running
         .background
@@ -434,8 +439,8 @@ fn wait_for_journal(running: &Running, room: &Room) {
     }
 }
 
-/// The checkpoints are there before anything else. Without them the owner would take all that it finds for
-/// leftovers of what was deleted.
+/// Fails if the checkpoint file is missing although journal files or segments exist; it is always
+/// created first. Without it, the owner would treat all stored data as leftovers of deleted queues.
 pub(crate) fn check_whole(disk: &dyn Disk, dir: &Path, filled_later: &[&Path]) -> Result<()> {
     let names = |dir: &Path| disk.list(dir).during("list", dir);
     if names(dir)?.iter().any(|name| name == checkpoint::NAME) {
@@ -452,7 +457,8 @@ pub(crate) fn check_whole(disk: &dyn Disk, dir: &Path, filled_later: &[&Path]) -
 
 fn join(thread: Option<JoinHandle<()>>) {
     let Some(thread) = thread else { return };
-    // An owner that drops the last handle on one of these threads must not wait for itself.
+    // If the last handle is dropped on one of the storage threads, that thread must not join
+    // itself.
     if thread.thread().id() == std::thread::current().id() {
         return;
     }

@@ -50,7 +50,7 @@ fn checkpoint_loss(disk: &dyn Disk, dir: &Path, listing: Option<&Listing>) -> Re
     let (serial, kind) = match open_existing(disk, &path)? {
         None => (None, LossKind::Missing),
         Some(file) => match checkpoint::read_serial(&*file, &path) {
-            // Whoever reads the states reports the damage, with its offset.
+            // The code that reads the checkpoints reports this damage, with its offset.
             Err(StorageError::Corrupt { .. }) => return Ok(None),
             read => (read?, LossKind::Outdated),
         },

@@ -1,7 +1,6 @@
-//! Every byte of the checkpoint file: its header, the frames of a set, and the entries in a frame.
+//! The format of the checkpoint file: its header, the frames of a set, and the entries in a frame.
 //!
-//! Encoding, decoding and the walk over frames. All integers are little-endian. `on-disk.md` says the
-//! same in prose and must be kept in step.
+//! All integers are little-endian. `on-disk.md` describes the same layout and must be kept in step.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -13,9 +12,10 @@ use crate::error::{During, Result, StorageError};
 use crate::location::{FileId, StoreId, StreamId};
 use crate::options::COUNTER_MAX;
 
-/// Version 2 adds the entry of a journal file. It also says that there may be adopted files among the segments,
-/// which a release that knows only version 1 would take for empty ones. Version 3 adds the serial number
-/// of a set, and says that the directory has a manifest, which earlier releases would not maintain.
+/// Version 2 adds the entry for a journal file. It also signals that segments may be adopted
+/// journal files, which a release that knows only version 1 would read as empty. Version 3 adds the
+/// serial number of a set, and signals that the directory has a manifest, which earlier releases
+/// would not maintain.
 pub(super) const FORMAT: u16 = 3;
 /// The first version that implies a manifest.
 pub(super) const FORMAT_WITH_MANIFEST: u16 = 3;
@@ -24,7 +24,7 @@ pub(super) const FILE_HEADER_BYTES: u64 = 16;
 
 const FRAME_HEADER_BYTES: usize = 32;
 const FRAME_MARK: u32 = 0x4B43_4651;
-/// Set in the last frame of a set: only then do the frames count.
+/// Marks the last frame of a set. Without that frame the whole set is ignored.
 const FLAG_LAST: u32 = 1;
 /// A frame is closed when its body reaches this; only a larger blob makes it larger.
 const FRAME_BYTES: usize = 4 << 20;
@@ -37,7 +37,7 @@ const KIND_STREAM: u8 = 3;
 const KIND_FILE: u8 = 4;
 const KIND_SERIAL: u8 = 5;
 
-/// Where a blob lies.
+/// The position and checksum of a blob in the file, and the index that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) covered: u64,
@@ -47,22 +47,22 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Bytes that the file must keep for it.
+    /// Bytes that the entry takes in the file.
     pub(super) fn file_bytes(&self) -> u64 {
         ENTRY_HEADER_BYTES + u64::from(self.len)
     }
 }
 
-/// What one entry says.
+/// A decoded entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Entry {
-    /// The state of a store.
+    /// The checkpoint of a store.
     Put(StoreId, Place),
-    /// The store is gone.
+    /// The store was removed.
     Remove(StoreId),
     /// Highest index of a stream.
     Stream(StreamId, u64),
-    /// A journal file that was given up, and no name may tell of any more.
+    /// The id of a released journal file, which may no longer appear in any file name.
     File(FileId),
     /// The serial number of the set, by which the manifest recognizes an older copy of the file.
     Serial(u64),
@@ -77,7 +77,7 @@ pub(super) fn encode_file_header() -> Vec<u8> {
     out
 }
 
-/// Answers the format.
+/// Validates the header and returns the format version.
 fn check_file_header(file: &dyn DiskFile, path: &Path) -> Result<u16> {
     let mut header = [0; FILE_HEADER_BYTES as usize];
     read_full_at(file, &mut header, 0).during("read", path)?;
@@ -103,7 +103,7 @@ fn check_file_header(file: &dyn DiskFile, path: &Path) -> Result<u16> {
     Ok(found)
 }
 
-/// Writes one set: frames that count only together.
+/// Writes one set: a sequence of frames that are valid only together.
 pub(super) struct SetWriter<'a> {
     file: &'a dyn DiskFile,
     path: &'a Path,
@@ -159,7 +159,8 @@ impl<'a> SetWriter<'a> {
         self.close_full_frame()
     }
 
-    /// Writes what remains, as the last frame; answers where the next set begins. Not synced.
+    /// Writes the remaining entries as the last frame, without syncing. Returns the offset of the
+    /// next set.
     pub(super) fn finish(mut self) -> Result<u64> {
         self.frame(FLAG_LAST)?;
         Ok(self.offset)
@@ -251,14 +252,14 @@ impl<'a> SetReader<'a> {
         })
     }
 
-    /// Reads no further than this.
+    /// Limits reading to the bytes before `end`.
     pub(super) fn up_to(self, end: u64) -> Self {
         let len = self.len.min(end);
         Self { len, ..self }
     }
 
-    /// Visits the entries of every complete set; answers where the last one ends. A torn set at the
-    /// end is left out; a bad frame before a later set is damage.
+    /// Visits the entries of every complete set and returns the offset at which the last one ends.
+    /// A torn set at the end is skipped. An invalid frame before a later set is damage.
     pub(super) fn read(self, mut visit: impl FnMut(Entry)) -> Result<u64> {
         let mut end = FILE_HEADER_BYTES;
         let mut offset = end;
@@ -297,7 +298,7 @@ impl<'a> SetReader<'a> {
         Ok(valid.then(|| (fields, body.into())))
     }
 
-    /// Whether a later set was begun after `offset` was durable.
+    /// Returns whether a later set exists, which proves that the frame at `offset` was durable.
     fn vouched(&self, offset: u64) -> Result<bool> {
         let mut at = offset.next_multiple_of(ALIGNMENT);
         while at + (FRAME_HEADER_BYTES as u64) <= self.len {
@@ -342,7 +343,7 @@ impl<'a> SetReader<'a> {
     }
 }
 
-/// Whether the whole body could be understood.
+/// Appends the entries of a frame to `out`. Returns false if any of them is invalid.
 fn parse_entries(body: &[u8], body_offset: u64, out: &mut Vec<Entry>) -> bool {
     let mut rest = body;
     while !rest.is_empty() {

@@ -1,6 +1,5 @@
-//! Between those who append and the journal thread: records that wait, and the end of all appending.
-//!
-//! One short lock. Knows order and amounts; not files.
+//! The queue between appenders and the journal thread. It also records whether the journal is
+//! closed or has failed. Its one lock is held only briefly.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem;
@@ -14,7 +13,7 @@ use crate::error::{AppendError, Poisoned};
 use crate::location::StreamId;
 use crate::owner::FlushSink;
 
-/// A record or marker that is appended and not reported yet.
+/// A record or marker that has been appended but not yet reported to the sink.
 pub(super) struct Pending<T> {
     pub(super) tag: T,
     pub(super) stream: StreamId,
@@ -30,7 +29,7 @@ pub(super) struct PendingRecord {
 }
 
 impl<T> Pending<T> {
-    /// Bytes it takes in a file; `None` for a marker, which takes no file at all.
+    /// Bytes that it takes in a file; `None` for a marker, which needs no file.
     pub(super) fn file_bytes(&self) -> Option<u64> {
         self.record
             .as_ref()
@@ -47,7 +46,8 @@ pub(super) enum Taken {
     Poisoned,
 }
 
-/// Bounded by its appenders: they hold publishers when `bytes` passes `Options::waiting_bytes_high`.
+/// Records that wait for the journal thread. Appenders bound it: they block publishers when `bytes`
+/// exceeds `Options::waiting_bytes_high`.
 pub(super) struct Waiting<T> {
     state: Mutex<State<T>>,
     wake: Condvar,
@@ -64,7 +64,7 @@ struct State<T> {
     phase: Phase,
     asleep: bool,
     seal_requested: bool,
-    /// Highest index of each stream, markers too, those before the start included.
+    /// The highest index of each stream, including markers and records of earlier runs.
     last: HashMap<StreamId, u64>,
 }
 
@@ -107,7 +107,7 @@ impl<T> Waiting<T> {
         *last = pending.index.max(*last);
         state.records.push_back(pending);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        // A thread that is awake looks again before it sleeps, so it needs no call.
+        // If the thread is awake, it checks the queue again before it sleeps and needs no wake-up.
         let asleep = mem::take(&mut state.asleep);
         drop(state);
         if asleep {
@@ -123,7 +123,7 @@ impl<T> Waiting<T> {
             .map_or(AppendError::Closed, AppendError::Poisoned)
     }
 
-    /// Moves all that waits behind what `queue` still holds; sleeps while there is nothing to do.
+    /// Moves all queued records to the end of `queue`. Blocks while there is nothing to do.
     pub(super) fn take(&self, queue: &mut VecDeque<Pending<T>>) -> Taken {
         let mut state = self.state.lock();
         loop {
@@ -150,7 +150,7 @@ impl<T> Waiting<T> {
         }
     }
 
-    /// One sync made these durable.
+    /// Counts one sync and the records that it made durable.
     pub(super) fn synced(&self, records: u64, bytes: u64) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.records.fetch_add(records, Ordering::Relaxed);
@@ -162,7 +162,7 @@ impl<T> Waiting<T> {
         self.wake.notify_one();
     }
 
-    /// No append is taken from here on; what waits is still written.
+    /// Refuses further appends. Queued records are still written.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         if state.phase == Phase::Open {
@@ -172,7 +172,8 @@ impl<T> Waiting<T> {
         self.wake.notify_one();
     }
 
-    /// Ends everything; the first call tells the sink why.
+    /// Stops the journal and drops the queued records. The first call passes the reason to the
+    /// sink.
     pub(super) fn poison(&self, why: Poisoned) {
         if self.poison.set(why.clone()).is_err() {
             return;
@@ -181,7 +182,7 @@ impl<T> Waiting<T> {
         state.phase = Phase::Poisoned;
         let lost = mem::take(&mut state.records);
         drop(state);
-        // Tags may own anything: they are dropped without the lock.
+        // Dropping a tag can run arbitrary code, so the lock must not be held.
         drop(lost);
         self.wake.notify_one();
         tracing::error!(why = %why.why, "storage failed and accepts no more writes");

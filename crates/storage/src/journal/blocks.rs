@@ -1,8 +1,9 @@
-//! Bytes on their way to the end of a journal file, in whole blocks from memory that is aligned to them.
+//! A write buffer that appends to a journal file in whole blocks from aligned memory, as direct I/O
+//! requires.
 //!
-//! So they can pass by the system's cache, where nobody looks for them and where a large record costs more
-//! than its way to the disk. A block that is begun is written again with what follows it, its
-//! beginning unchanged. Knows bytes and offsets; not records, nor what is durable.
+//! The journal bypasses the page cache because nothing would read its records from there, and
+//! because caching a large record costs more than writing it to the disk. A partly filled block is
+//! written again together with the bytes that follow; its beginning does not change.
 
 use std::io::{self, IoSlice};
 
@@ -10,27 +11,29 @@ use memmap2::MmapMut;
 
 use crate::disk::{BLOCK_BYTES, DiskFile, write_all_at};
 
-/// A huge page. A device takes one piece of memory much sooner than hundreds of scattered pages.
+/// The size of a huge page. A device accepts one contiguous region much faster than hundreds of
+/// scattered pages.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// Bytes that are gathered for one write; what is larger goes in several.
+/// The most bytes in one write. Larger data takes several writes.
 const GATHERED_BYTES_MAX: usize = HUGE_PAGE_BYTES;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 #[derive(Debug)]
 pub(super) struct Blocks {
-    /// Twice what is used, so that a huge page lies within it wherever it begins. The rest is never touched.
+    /// Twice the size that is used, so that it contains an aligned huge page wherever it begins.
+    /// The rest is never touched.
     memory: MmapMut,
-    /// Bytes that are not written, and those of the begun block.
+    /// Bytes in the buffer: the unwritten ones, and those of the partly filled block.
     held: usize,
-    /// Where the first block belongs in the file.
+    /// The file offset of the first buffered block.
     offset: u64,
 }
 
 impl Blocks {
-    /// Of a file that begins with these bytes, a block at most.
+    /// Creates the buffer for a file that begins with `header`, which must fit in one block.
     pub(super) fn beginning_with(header: &[u8]) -> io::Result<Self> {
         let memory = MmapMut::map_anon(GATHERED_BYTES_MAX + HUGE_PAGE_BYTES)?;
-        // A system without huge pages gives small ones.
+        // If huge pages are unavailable, normal pages are used.
         #[cfg(target_os = "linux")]
         let _ = memory.advise(memmap2::Advice::HugePage);
         let mut blocks = Self {
@@ -48,7 +51,7 @@ impl Blocks {
         room.expect("the map is larger by more than is skipped")
     }
 
-    /// Adds as much as there is room for; answers the rest.
+    /// Buffers as many of the bytes as fit, and returns the rest.
     fn take<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let held = self.held;
         let (_, free) = self.room().split_at_mut(held);
@@ -58,7 +61,7 @@ impl Blocks {
         later
     }
 
-    /// Adds bytes to the end. Writes when as much is gathered as may be.
+    /// Appends bytes, and writes the buffer whenever it is full.
     pub(super) fn append(&mut self, file: &dyn DiskFile, bytes: &[u8]) -> io::Result<()> {
         let mut rest = self.take(bytes);
         while !rest.is_empty() {
@@ -68,8 +71,8 @@ impl Blocks {
         Ok(())
     }
 
-    /// Writes all that was added, and zeros behind it: to the end of its block, and on to `file_bytes` if
-    /// that is further, as far as one write goes.
+    /// Writes the buffer, padded with zeros to the end of its last block. If `file_bytes` is beyond
+    /// that, the padding continues up to it, as far as fits in one write.
     pub(super) fn write(&mut self, file: &dyn DiskFile, file_bytes: u64) -> io::Result<()> {
         let (held, offset) = (self.held, self.offset);
         let wanted = file_bytes

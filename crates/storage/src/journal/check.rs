@@ -1,4 +1,4 @@
-//! Walks over a journal file past what is damaged.
+//! Checks a journal file, continuing after damaged ranges.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::damage::Walk;
 use crate::error::{Result, StorageError};
 use crate::location::{FileId, StreamId};
 
-/// Shows every readable record, and notes every stretch that is not.
+/// Passes every readable record to `show`, and records every damaged range.
 pub(crate) fn walk(
     walk: &mut Walk<'_>,
     id: FileId,
@@ -23,7 +23,8 @@ pub(crate) fn walk(
                 known: record::FORMAT,
             });
         }
-        // Recycled, and killed before anything in it was durable, if no record follows.
+        // If no record follows, the file was recycled and the process was killed before anything in
+        // it was durable.
         FileHeader::Valid { .. } | FileHeader::Bad => {
             let next = next_record(walk.bytes, record::FILE_HEADER_BYTES, id);
             if next.is_none() {

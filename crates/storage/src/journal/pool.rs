@@ -1,7 +1,13 @@
-//! The files of the journal: which are free, which are full and wait to be flushed, and how many may be.
+//! The pool of journal files. It tracks the free and the sealed files, and enforces the *cap* on
+//! their total size (`Options::journal_bytes_max`).
 //!
-//! Shared by the journal thread, which takes files, and the background thread, which gives them back.
-//! Knows names and sizes, not what is inside.
+//! The journal thread takes files and seals them. The background thread flushes and releases them.
+//! A file's id is also called its *generation*, because a recycled file gets a new one. At the cap
+//! the journal thread waits for a release; the pool is then *starved*.
+//!
+//! In a cluster that wait could last forever: the oldest file is flushed only once it is applied,
+//! applying can require an election, and a vote must be written to the journal. So a starved
+//! journal may exceed its cap in increments, with growing delays between them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,9 +29,10 @@ use crate::options::Options;
 
 const IN_USE: &str = "journal";
 const FREE: &str = "free";
-/// Room beyond the cap that is given at a time: the record that helps waits behind all that is under way.
+/// The increment by which the cap is exceeded. It is large because the record that ends the wait,
+/// such as a vote, is queued behind everything in flight.
 const OVERDRAFT_BYTES: u64 = 64 << 20;
-/// Time before the first of them. It doubles with each, to four seconds.
+/// The delay before the first increment. It doubles with each one, up to four seconds.
 const OVERDRAFT_AFTER: Duration = Duration::from_millis(250);
 const OVERDRAFT_DOUBLED_MAX: u32 = 4;
 
@@ -42,7 +49,7 @@ pub(crate) struct SealedFile {
 }
 
 impl SealedFile {
-    /// Where its end mark ends: nothing behind means anything to the journal.
+    /// Returns the offset after the end mark. The journal ignores all bytes from there on.
     pub(crate) fn end_with_mark(&self) -> u64 {
         let marked = self.end + record::RECORD_HEADER_BYTES;
         if marked > self.capacity {
@@ -53,7 +60,7 @@ impl SealedFile {
     }
 }
 
-/// A file that holds nothing of value. Named by the last generation that it held.
+/// A file that can be recycled. It is named after the last generation that it held.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FreeFile {
     pub(crate) id: FileId,
@@ -65,11 +72,11 @@ pub(crate) struct FreeFile {
 pub(crate) struct FreshFile {
     pub(crate) id: FileId,
     pub(crate) path: PathBuf,
-    /// Takes whole blocks only.
+    /// Accepts whole blocks only.
     pub(crate) file: Arc<dyn DiskFile>,
     pub(super) blocks: Blocks,
     pub(crate) capacity: u64,
-    /// Bytes that exist on disk, so that writing over them changes no length.
+    /// Bytes that already exist on disk. Overwriting them does not change the file's length.
     pub(crate) zeroed: u64,
 }
 
@@ -93,20 +100,20 @@ struct Files {
     sealed: VecDeque<SealedFile>,
     /// Capacities of the sealed files and the one being written.
     used_bytes: u64,
-    /// Room that the journal does without for a moment.
+    /// The part of the cap that is reserved for a running compaction.
     lent_bytes: u64,
     starved: bool,
-    /// How often room was given beyond the cap since one was released; not 0 while the journal is beyond it.
+    /// Increments beyond the cap since a file was last released. Nonzero while the cap is exceeded.
     overdrafts: u32,
-    /// What stands for the cap meanwhile.
+    /// The limit that replaces the cap while it is exceeded.
     allowed_bytes: u64,
-    /// No file is given out any more.
+    /// Whether `take` returns `None` instead of waiting for a file.
     stopped: bool,
-    /// No free file is kept.
+    /// Whether disk space is low, so that no free files are kept.
     frugal: bool,
 }
 
-/// What of the pool is worth a report.
+/// Statistics of the pool.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PoolStatus {
     pub(crate) used_bytes: u64,
@@ -124,7 +131,7 @@ fn free_path(dir: &Path, id: FileId) -> PathBuf {
     dir.join(format!("{id}.{FREE}"))
 }
 
-/// The generation and whether it is in use, for a file name of ours.
+/// Parses the name of a journal file into its generation and whether it is in use.
 pub(crate) fn parse_name(name: &str) -> Option<(FileId, bool)> {
     let (id, kind) = name.split_once('.')?;
     let id = FileId(
@@ -178,14 +185,15 @@ impl Pool {
         Ok(pool)
     }
 
-    /// A file for records of at least `record_bytes` in all. Waits until the cap allows one more;
-    /// `None` when the pool is stopped before that.
+    /// Returns a file with space for at least `record_bytes` of records. Blocks until the cap
+    /// allows another file. Returns `None` if the pool is stopped before that.
     pub(crate) fn take(&self, record_bytes: u64) -> Result<Option<FreshFile>> {
         let capacity = self
             .file_bytes
             .max(record::FILE_HEADER_BYTES + record_bytes + record::RECORD_HEADER_BYTES);
         let mut files = self.files.lock();
-        // A record larger than all files together goes when it is alone, so that it goes at all.
+        // A record larger than the cap is admitted once no other file is in use. Otherwise it could
+        // never be written.
         while files.taken_bytes() + capacity > self.bytes_max.max(files.allowed_bytes)
             && files.used_bytes > 0
         {
@@ -221,15 +229,16 @@ impl Pool {
                 0
             }
         };
-        // Before the first byte: a recycled file whose old name came back must still hold its old
-        // records. And no record may be reported durable in a file whose name is not.
+        // Sync the name before the first write. If a crash undid the rename, a recycled file must
+        // still hold its old records. Also, no record may be reported as durable while the name of
+        // its file is not.
         self.disk.sync_dir(&self.dir).during("sync", &self.dir)?;
         let header = record::encode_file_header(id, capacity);
         let mut blocks = Blocks::beginning_with(&header).during("write", &path)?;
         let mut file = self.disk.open_for_blocks(&path).during("open", &path)?;
         let mut written = blocks.write(&*file, 0);
         if matches!(&written, Err(error) if error.kind() == io::ErrorKind::InvalidInput) {
-            // Its blocks are larger than ours.
+            // The device's blocks are larger than `BLOCK_BYTES`, so fall back to buffered I/O.
             file = self.disk.open(&path).during("open", &path)?;
             written = blocks.write(&*file, 0);
         }
@@ -249,14 +258,14 @@ impl Pool {
         used_path(&self.dir, id)
     }
 
-    /// The file is full and durable: the background thread may flush it.
+    /// Queues a full, durable file for the background thread to flush.
     pub(crate) fn seal(&self, file: SealedFile) {
         self.files.lock().sealed.push_back(file);
         self.sealed_bell.ring();
     }
 
-    /// The oldest sealed file, if it is time to flush it: there are more than may be kept, the journal waits
-    /// for one, or the disk is short of room.
+    /// Returns the oldest sealed file if it must be flushed now: the sealed files exceed
+    /// `bytes_kept`, the journal is starved or over its cap, or disk space is low.
     pub(crate) fn oldest_due(&self) -> Option<SealedFile> {
         let files = self.files.lock();
         let sealed_bytes: u64 = files.sealed.iter().map(|file| file.capacity).sum();
@@ -282,9 +291,12 @@ impl Pool {
         self.files.lock().sealed.front().cloned()
     }
 
-    /// Makes room for what a compaction writes before it frees anything, so that journal and segments keep
-    /// within their bound together: the journal does without half a file until `end_loan`. False when it is at
-    /// its cap and must release a file first; it takes no other before the loan has ended.
+    /// Reserves half a file of the cap for a compaction, until `end_reservation`. A compaction
+    /// writes before it frees anything, and the reservation keeps journal and segments within their
+    /// combined bound.
+    ///
+    /// Returns false if the journal is at its cap and must release a file first. It takes no new
+    /// file until the reservation ends.
     pub(crate) fn lend(&self) -> Result<bool> {
         let mut files = self.files.lock();
         files.lent_bytes = self.file_bytes / 2;
@@ -298,20 +310,22 @@ impl Pool {
 
     pub(crate) fn end_loan(&self) {
         let lent_bytes = std::mem::take(&mut self.files.lock().lent_bytes);
-        // Whoever waits in vain rings for the background thread, which comes by here.
+        // A starved journal thread notifies the background thread whenever it wakes, and that
+        // thread then calls this. Waking it without cause would make both spin.
         if lent_bytes > 0 {
             self.room.notify_all();
         }
     }
 
-    /// Whether the journal waits for a file, and has waited long enough for its oldest one to be applied.
+    /// Returns whether the journal is starved and has waited long enough for its oldest file to be
+    /// applied.
     pub(crate) fn is_overdraft_due(&self, waited: Duration) -> bool {
         let files = self.files.lock();
         files.starved
             && waited >= OVERDRAFT_AFTER * 2u32.pow(files.overdrafts.min(OVERDRAFT_DOUBLED_MAX))
     }
 
-    /// Gives room, whether the cap has it or not.
+    /// Allows the journal one more increment of space, regardless of the cap.
     pub(crate) fn overdraw(&self) {
         let mut files = self.files.lock();
         files.overdrafts += 1;
@@ -320,7 +334,8 @@ impl Pool {
         self.room.notify_all();
     }
 
-    /// A file was released. Answers whether the journal was beyond its cap and is no more.
+    /// Call after a file was released. Returns whether the journal was over its cap and is now
+    /// within it.
     pub(crate) fn end_overdraft(&self) -> bool {
         let mut files = self.files.lock();
         let is_within = files.used_bytes <= self.bytes_max || files.sealed.is_empty();
@@ -328,24 +343,25 @@ impl Pool {
             files.allowed_bytes = 0;
         }
         let was_beyond = files.overdrafts > 0;
-        // Things move again: patience begins anew.
+        // Flushing is making progress again, so the backoff is reset.
         files.overdrafts = u32::from(was_beyond && !is_within);
         was_beyond && is_within
     }
 
-    /// Whether the journal waits for a file, or the disk is nearly full.
+    /// Returns whether the journal is starved or disk space is low.
     pub(crate) fn lacks_room(&self) -> bool {
         let files = self.files.lock();
         files.starved || files.frugal
     }
 
-    /// The oldest sealed file holds nothing of value any more.
+    /// Releases the oldest sealed file, which has been flushed.
     pub(crate) fn release_oldest(&self) -> Result<()> {
         let mut files = self.files.lock();
         let Some(sealed) = files.sealed.pop_front() else {
             return Ok(());
         };
-        // Not synced: if the old name comes back, its records are found covered by the checkpoints.
+        // The rename is not synced. If a crash undoes it, the records are replayed and found to be
+        // covered by the checkpoints.
         let free = let_go(&*self.disk, &self.dir, sealed.id)?;
         files.used_bytes -= sealed.capacity;
         files.allowed_bytes = files.allowed_bytes.saturating_sub(sealed.capacity);
@@ -356,8 +372,8 @@ impl Pool {
         Ok(())
     }
 
-    /// A journal file that was adopted as a segment is wanted no more: it becomes a free file. False when it
-    /// cannot, and is to be removed.
+    /// Turns a dead segment that was an adopted journal file into a free file. Returns false if
+    /// that is not possible; the caller must then remove it.
     pub(crate) fn take_back(&self, segment: &Path) -> Result<bool> {
         let has_room = |files: &Files| files.have_room_for(self.file_bytes, self.bytes_max);
         if !has_room(&self.files.lock()) {
@@ -372,7 +388,8 @@ impl Pool {
         let FileHeader::Valid { file: id, .. } = record::decode_file_header(&header) else {
             return Ok(false);
         };
-        // With another name it is in the journal still, or somebody keeps a copy of the directory.
+        // Another link means that the file is still in the journal, or is part of a copy of the
+        // directory.
         if file.names().during("stat", segment)? > 1 {
             return Ok(false);
         }
@@ -383,7 +400,8 @@ impl Pool {
             return Ok(false);
         }
         self.disk.rename(segment, &path).during("rename", segment)?;
-        // If its old name came back, it would have to be a whole segment still.
+        // Make the rename durable before the file changes, or a crash could bring the old name back
+        // with an invalid segment.
         let dir = segment.parent().unwrap_or(&self.dir);
         self.disk.sync_dir(dir).during("sync", dir)?;
         let bytes = file.len().during("stat", &path)?.min(self.file_bytes);
@@ -406,7 +424,8 @@ impl Pool {
         self.disk.remove(&path).during("remove", &path)
     }
 
-    /// Whether to keep no free files, and no full ones longer than they are needed: the disk is short of room.
+    /// Sets whether disk space is low. While it is, no free files are kept and sealed files are
+    /// flushed without delay.
     pub(crate) fn be_frugal(&self, frugal: bool) -> Result<()> {
         let mut files = self.files.lock();
         files.frugal = frugal;
@@ -419,7 +438,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Whoever waits for a file gets none.
+    /// Makes `take` return `None` instead of waiting for a file.
     pub(crate) fn stop(&self) {
         self.files.lock().stopped = true;
         self.room.notify_all();
@@ -441,13 +460,13 @@ impl Files {
         self.free.iter().map(|file| file.bytes).sum()
     }
 
-    /// A free file for which there is no room any more.
+    /// Takes a free file that no longer fits within the cap.
     fn take_surplus(&mut self, bytes_max: u64) -> Option<FreeFile> {
         let is_over = self.free_bytes() + self.taken_bytes() > bytes_max;
         self.free.pop_if(|_| is_over)
     }
 
-    /// What free files may not take.
+    /// The part of the cap that is not available for free files.
     fn taken_bytes(&self) -> u64 {
         self.used_bytes + self.lent_bytes
     }
@@ -458,14 +477,14 @@ impl Files {
     }
 }
 
-/// The journal needs the file no more. It becomes a free one, unless it is a segment as well: then only
-/// its name goes.
+/// Takes a file out of use. It becomes a free file, unless it is also a segment; then only its
+/// journal name is removed.
 pub(crate) fn let_go(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<FreeFile>> {
     let path = used_path(dir, id);
     let file = disk.open(&path).during("open", &path)?;
     if file.names().during("stat", &path)? > 1 {
         disk.remove(&path).during("remove", &path)?;
-        // The segment is cut when it dies: this name must not come back then.
+        // The segment is truncated when it dies, so a crash must not bring this name back.
         disk.sync_dir(dir).during("sync", dir)?;
         return Ok(None);
     }
@@ -475,7 +494,7 @@ pub(crate) fn let_go(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<F
     Ok(Some(FreeFile { id, bytes }))
 }
 
-/// Length of a free file found at start.
+/// Reads the length of a free file that was found at startup.
 pub(crate) fn found_free(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<FreeFile> {
     let path = free_path(dir, id);
     let bytes = disk

@@ -1,7 +1,6 @@
-//! Every byte of a journal file: its header, the headers of its records, and the end mark.
+//! The format of a journal file: its header, the record headers and the end mark. No I/O.
 //!
-//! Pure encoding and decoding; no files. All integers are little-endian. `on-disk.md` says the same in
-//! prose and must be kept in step.
+//! All integers are little-endian. `on-disk.md` describes the same layout and must be kept in step.
 
 use bytes::Buf;
 
@@ -12,7 +11,8 @@ use crate::options::RECORD_BYTES_MAX;
 pub(crate) const FORMAT: u16 = 1;
 pub(crate) const FILE_HEADER_BYTES: u64 = 40;
 pub(crate) const RECORD_HEADER_BYTES: u64 = 40;
-/// Records begin at multiples of this, so that a search for them after damage has fewer places to try.
+/// Records begin at multiples of this, so that the search for the next record after damage has
+/// fewer offsets to try.
 pub(crate) const ALIGNMENT: u64 = 8;
 
 const MAGIC: [u8; 8] = *b"SLQJRNL\0";
@@ -20,28 +20,28 @@ const RECORD_VERSION: u8 = 1;
 const KIND_RECORD: u8 = 1;
 const KIND_END: u8 = 2;
 
-/// What the first bytes of a file say.
+/// The result of decoding a file header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FileHeader {
-    /// Ours: the generation, and how far records may reach.
+    /// A valid header: the file's generation, and the offset by which records must end.
     Valid { file: FileId, capacity: u64 },
-    /// Ours, of a later release.
+    /// A header written by a newer release.
     Newer { format: u16 },
     /// Torn, damaged or never written.
     Bad,
 }
 
-/// What precedes each payload.
+/// The header that precedes each payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     pub(crate) stream: StreamId,
     pub(crate) index: u64,
     pub(crate) len: u32,
     pub(crate) payload_crc: u32,
-    /// Everything below this offset was durable before this record was written. So a damaged byte
+    /// Everything below this offset was durable before this record was written, so an invalid byte
     /// below it cannot come from a torn write.
     pub(crate) synced: u32,
-    /// Nothing follows in this file.
+    /// Whether this is the end mark, after which the file has no records.
     pub(crate) end: bool,
 }
 
@@ -98,10 +98,10 @@ pub(crate) fn encode_record_header(out: &mut Vec<u8>, file: FileId, header: &Rec
     }
 }
 
-/// The header, if these bytes are one of this file's generation.
+/// Decodes a record header. Returns `None` if it is invalid or belongs to another generation.
 pub(crate) fn decode_record_header(bytes: &[u8], file: FileId) -> Option<RecordHeader> {
     let bytes = bytes.get(..RECORD_HEADER_BYTES as usize)?;
-    // The generation first: it is the cheapest way to tell a stale record.
+    // Compare the generation first: it is the cheapest way to detect a stale record.
     if bytes.get(16..24)?.try_get_u64_le().ok()? != file.0 {
         return None;
     }

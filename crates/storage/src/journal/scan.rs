@@ -1,9 +1,9 @@
-//! Reads a journal file back: every record in order, where they end, and whether the end is a torn tail
-//! or damage.
+//! Reads the records of a journal file in order, finds where they end, and distinguishes a torn
+//! tail from damage.
 //!
-//! The rule that tells the two apart: each record says up to where the file was durable before it was
-//! written. A bad record that a later good one vouches for was durable once, so it is damaged; one that
-//! nobody vouches for may be the torn rest of the last write.
+//! Each record header holds the offset up to which the file was durable before the record was
+//! written. If a later valid header shows that an invalid record was durable, that record is
+//! damaged. Otherwise it may be the torn remainder of the last write.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,34 +20,35 @@ use crate::location::{FileId, Position, StreamId};
 /// Bytes read in one call, unless a record is larger.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// A record of the journal, read back.
+/// A journal record that was read during recovery.
 #[derive(Debug, Clone)]
 pub struct ReplayedRecord {
-    /// Where its payload lies; the file is flushed like any sealed one after the start.
+    /// The position of its payload. After the start, its file is flushed like any other sealed
+    /// file.
     pub at: Position,
-    /// Whose it is.
+    /// The stream that it belongs to.
     pub stream: StreamId,
     /// Its index in the stream.
     pub index: u64,
-    /// The payload, in memory of its own.
+    /// The payload, in its own allocation.
     pub payload: Bytes,
 }
 
-/// What was found in a file.
+/// The result of scanning a file.
 #[derive(Debug)]
 pub(crate) struct Scan {
     /// Where the records end.
     pub(crate) end: u64,
     pub(crate) capacity: u64,
-    /// Whether the file itself says that nothing follows.
+    /// Whether the file has an end mark, or no space left for one.
     pub(crate) ended: bool,
     pub(crate) records: u64,
     pub(crate) last: HashMap<StreamId, u64>,
     pub(crate) landmarks: Landmarks,
 }
 
-/// Whether a torn tail may be at the end: only in the newest file, since a file is durable to its
-/// end before the next one is begun.
+/// Whether a file is the newest one. Only that one can have a torn tail, because a file is synced
+/// to its end before the next one is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Age {
     Newest,
@@ -84,7 +85,8 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// Visits every record; `None` when the file holds nothing and its header was never made durable.
+    /// Visits every record; `None` when the file holds nothing and its header was never made
+    /// durable.
     pub(crate) fn scan(
         mut self,
         mut visit: impl FnMut(ReplayedRecord) -> Result<()>,
@@ -116,7 +118,7 @@ impl<'a> Scanner<'a> {
             visit(self.record(scan.end, &header, payload))?;
             scan.end += record::record_bytes(u64::from(header.len));
         }
-        // Too little room for an end mark means the end as well.
+        // A file without space for an end mark also counts as ended.
         scan.ended |= scan.end + record::RECORD_HEADER_BYTES > capacity;
         Ok(Some(scan))
     }
@@ -155,7 +157,8 @@ impl<'a> Scanner<'a> {
                 found: format,
                 known: record::FORMAT,
             }),
-            // A recycled file whose header was not made durable carries the one of its last life.
+            // If its new header was not durable, a recycled file still has that of its previous
+            // generation.
             FileHeader::Valid { .. } | FileHeader::Bad => {
                 self.forbid_damage(0, "invalid journal file header")?;
                 Ok(None)
@@ -181,11 +184,12 @@ impl<'a> Scanner<'a> {
         let offset = start + record::RECORD_HEADER_BYTES;
         let bytes = self.read(offset, u64::from(header.len))?;
         let valid = bytes.filter(|bytes| crc32c::crc32c(bytes) == header.payload_crc);
-        // A copy of its own, so that a record kept for one stuck item keeps nothing else.
+        // Copy the payload, so that a record kept for one long-lived item pins no other memory.
         Ok(valid.map(Bytes::copy_from_slice))
     }
 
-    /// An error if what is missing at `offset` was durable once.
+    /// Returns an error if the invalid data at `offset` was durable once, and so is not a torn
+    /// tail.
     fn forbid_damage(&mut self, offset: u64, what: &'static str) -> Result<()> {
         if self.age == Age::Newest && !self.vouched(offset)? {
             return Ok(());
@@ -197,7 +201,8 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// Whether a later record of this generation says that the file was durable beyond `offset`.
+    /// Returns whether a later record of this generation shows that the file was durable beyond
+    /// `offset`.
     fn vouched(&mut self, offset: u64) -> Result<bool> {
         let id = self.id;
         let step = record::ALIGNMENT as usize;
@@ -227,7 +232,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// A sliding view of a file, for one reader that goes forward.
+/// A sliding buffer over a file, for one sequential reader.
 struct Window<'a> {
     file: &'a dyn DiskFile,
     /// Length of the file.
@@ -237,7 +242,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// These bytes, or `None` when the file is shorter.
+    /// Returns the requested bytes, or `None` if the file is too short.
     fn get(&mut self, offset: u64, len: u64) -> io::Result<Option<&[u8]>> {
         if offset.saturating_add(len) > self.len {
             return Ok(None);
@@ -250,7 +255,7 @@ impl Window<'_> {
         Ok(self.bytes.get(from..from + len as usize))
     }
 
-    /// A window of the usual size that begins at `offset`; shorter, or empty, at the end of the file.
+    /// Returns `WINDOW_BYTES` from `offset` on; fewer or none at the end of the file.
     fn from(&mut self, offset: u64) -> io::Result<&[u8]> {
         self.fill(offset, WINDOW_BYTES)?;
         Ok(&self.bytes)

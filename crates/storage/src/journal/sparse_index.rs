@@ -1,17 +1,18 @@
-//! Where some records of a journal file begin, so that whoever looks for one need not read the file from its
-//! start.
+//! A sparse index of record offsets in a journal file, so that a reader can find a record without
+//! scanning from the start.
 //!
-//! Knows offsets only. As many as the file has bytes for, however many records it has.
+//! The size of the index depends on the size of the file, not on the number of records.
+//! `on-disk.md` calls its entries *landmarks*.
 
-/// Records that begin within so many bytes of the last landmark are none themselves.
+/// The minimum distance between two indexed records.
 const DISTANCE_BYTES: u32 = 16 << 10;
 
-/// Beginnings of records, in order; the first record is always among them.
+/// The start offsets of some records, in order. The first record is always included.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Landmarks(Vec<u32>);
 
 impl Landmarks {
-    /// The next record begins here.
+    /// Takes the offset of the next record, and indexes it if it is far enough from the last entry.
     pub(crate) fn pass(&mut self, start: u64) {
         // Files stay below 4 GiB by the bounds of `Options`.
         let start = u32::try_from(start).unwrap_or(u32::MAX);
@@ -21,7 +22,7 @@ impl Landmarks {
         }
     }
 
-    /// The last landmark that is not behind `offset`.
+    /// Returns the last indexed offset that is not greater than `offset`.
     pub(crate) fn before(&self, offset: u32) -> Option<u32> {
         let passed = self.0.partition_point(|start| *start <= offset);
         self.0.get(passed.checked_sub(1)?).copied()

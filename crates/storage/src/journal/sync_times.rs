@@ -1,26 +1,25 @@
-//! How long the journal's syncs took, in the classes of a histogram.
-//!
-//! Counted by the one thread that syncs, read by anybody.
+//! A histogram of the journal's sync durations. The journal thread writes it, and any thread may
+//! read it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds of the classes, in microseconds; the last class has none. From a sync that found
-/// nothing to do to a disk that hangs.
+/// Upper bounds of the histogram buckets, in microseconds. One more bucket has no bound. They range
+/// from a sync with nothing to do to a hanging disk.
 pub const SYNC_CLASSES_US: [u64; 12] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 1_000_000,
 ];
 
 const CLASSES: usize = SYNC_CLASSES_US.len() + 1;
 
-/// Times of all syncs of records since the start, each with its write.
+/// The durations of all record syncs since the start. Each includes the write before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncTimes {
-    /// Syncs of each class of [`SYNC_CLASSES_US`], and longer ones.
+    /// The number of syncs in each bucket of [`SYNC_BUCKETS_US`], then the number of longer ones.
     pub syncs: [u64; CLASSES],
-    /// Microseconds of all of them.
+    /// The total duration, in microseconds.
     pub us: u64,
-    /// Microseconds of the last one; 0 before the first.
+    /// The duration of the last sync, in microseconds; 0 before the first.
     pub last_us: u64,
 }
 

@@ -1,7 +1,5 @@
-//! The journal thread: takes all that waits, writes it in one go, syncs once, reports it, and again.
-//!
-//! The only writer of journal files. Knows records and their order; not what they mean, nor who flushes
-//! the files that it fills.
+//! The journal thread. In a loop it takes all queued records, writes them together, syncs once and
+//! reports them to the sink. No other thread appends to journal files.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::IoSlice;
@@ -19,12 +17,11 @@ use crate::location::{FileId, Position, StreamId};
 use crate::manifest::Manifest;
 use crate::owner::{FlushSink, Flushed};
 
-/// A file that was never written to its end grows by steps of this, zeros beyond what is needed, so
-/// that most syncs find the length unchanged and need no commit of the file system's own journal.
-/// A recycled file has its length already. So nothing is zeroed before it is needed, and a broker that
-/// stores little uses little.
+/// A new file grows in steps of this size, padded with zeros. Most syncs then find the length
+/// unchanged and need no commit of the file system's own journal. A recycled file already has its
+/// length. Nothing is zeroed before it is needed, so a broker that stores little uses little space.
 const GROWTH_BYTES: u64 = 1 << 20;
-/// A write of so many bytes is worth a commit of its own; zeros behind it would cost more.
+/// A write of this size gets no padding: the zeros would cost more than a file system commit.
 const LARGE_WRITE_BYTES: u64 = GROWTH_BYTES / 16;
 const PADDING: [u8; record::ALIGNMENT as usize] = [0; record::ALIGNMENT as usize];
 
@@ -33,10 +30,10 @@ pub(super) struct Writer<T> {
     pool: Arc<Pool>,
     manifest: Arc<Manifest>,
     sink: Arc<dyn FlushSink<T>>,
-    /// Taken and not written yet.
+    /// Records that were taken from the append queue and are not written yet.
     queue: VecDeque<Pending<T>>,
     active: Option<Active>,
-    /// What the next sync completes, markers among it.
+    /// The records and markers to report after the next sync.
     done: Vec<Flushed<T>>,
 }
 
@@ -47,11 +44,12 @@ struct Active {
     end: u64,
     /// Where the last record begins.
     last_record: u64,
-    /// Everything before this is durable. Nothing is in a fresh file, not even its header.
+    /// Everything before this offset is durable. It is 0 in a new file, whose header is not synced
+    /// yet.
     synced: u64,
     last: HashMap<StreamId, u64>,
     landmarks: Landmarks,
-    /// The header of a record while it is made.
+    /// A reused buffer for encoding record headers.
     head: Vec<u8>,
 }
 
@@ -73,13 +71,14 @@ impl<T: Send + 'static> Writer<T> {
         }
     }
 
-    /// Runs until the journal is closed and empty, or fails; answers the failure.
+    /// Runs until the journal is closed and empty, or until it fails.
     pub(super) fn run(mut self) -> Result<()> {
         loop {
             match self.waiting.take(&mut self.queue) {
                 Taken::Records => self.turn()?,
                 Taken::SealRequest => self.seal()?,
-                // The end mark makes a restart after a clean stop check every record strictly.
+                // With the end mark, a restart after a clean stop treats any invalid record as
+                // damage.
                 Taken::Closed => {
                     let active = self.active.as_mut();
                     return active.map_or(Ok(()), |active| active.write_end(&self.manifest));
@@ -89,7 +88,8 @@ impl<T: Send + 'static> Writer<T> {
         }
     }
 
-    /// One write, one sync, one report; then a next file if there is a record that needs it.
+    /// Writes, syncs and reports the records that fit in the active file. Then opens the next file
+    /// if a record did not fit.
     fn turn(&mut self) -> Result<()> {
         while let Some(pending) = self.queue.pop_front_if(|next| fits(&self.active, next)) {
             self.place(pending)?;
@@ -147,7 +147,7 @@ impl<T: Send + 'static> Writer<T> {
         }
     }
 
-    /// Ends the file that is being written, if any, and hands it on.
+    /// Ends the active file, if there is one, and passes it to the pool.
     fn seal(&mut self) -> Result<()> {
         let Some(mut active) = self.active.take() else {
             return Ok(());
@@ -165,7 +165,7 @@ impl<T: Send + 'static> Writer<T> {
     }
 
     fn open(&mut self, record_bytes: u64) -> Result<()> {
-        // Stopped while it waited for room: nothing that is queued was promised to anybody.
+        // The pool may be stopped during the wait. No queued record has been reported as durable.
         let stopped = StorageError::WrongState("shut down while its journal was full");
         let fresh = self.pool.take(record_bytes)?.ok_or(stopped)?;
         self.active = Some(Active {
@@ -187,7 +187,7 @@ impl FreshFile {
         written.during("write", &self.path)
     }
 
-    /// Makes durable what was pushed, and zeros behind it up to `file_bytes`.
+    /// Writes and syncs the pushed bytes, padded with zeros up to `file_bytes`.
     fn sync(&mut self, file_bytes: u64) -> Result<()> {
         let written = self.blocks.write(&*self.file, file_bytes);
         written.during("write", &self.path)?;
@@ -275,7 +275,7 @@ fn fits<T>(active: &Option<Active>, next: &Pending<T>) -> bool {
     let Some(bytes) = next.file_bytes() else {
         return true;
     };
-    // With room for the end mark: it vouches for the last record.
+    // Leave space for the end mark, which proves that the last record was durable.
     let bytes = bytes + record::RECORD_HEADER_BYTES;
     active
         .as_ref()
@@ -287,7 +287,8 @@ fn offset_u32(offset: u64) -> u32 {
     u32::try_from(offset).unwrap_or(u32::MAX)
 }
 
-/// What says that nothing follows `end`. A file without room for it needs none.
+/// Encodes the end mark for offset `end`. Returns `None` if it does not fit; the file then needs
+/// none.
 fn end_mark(id: FileId, capacity: u64, end: u64) -> Option<Vec<u8>> {
     if end + record::RECORD_HEADER_BYTES > capacity {
         return None;
@@ -305,7 +306,7 @@ fn end_mark(id: FileId, capacity: u64, end: u64) -> Option<Vec<u8>> {
     Some(mark)
 }
 
-/// Marks, durably, that nothing follows `end` in a file that was read back.
+/// Writes and syncs an end mark at `end` in a file that was scanned.
 pub(crate) fn write_end(
     file: &dyn DiskFile,
     path: &Path,

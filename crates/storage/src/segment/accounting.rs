@@ -1,22 +1,22 @@
-//! What lives and what is dead in the segments of one store. Counts only; no files.
+//! Counts the live and dead data in the segments of one store. No I/O.
 
 use std::collections::BTreeMap;
 
 use super::{SegmentUsage, StoreUsage, format};
 
-/// The census of every segment of a store. One entry a segment.
+/// The counters of all segments of a store.
 #[derive(Debug, Default)]
 pub(super) struct Account {
     segments: BTreeMap<u32, Census>,
-    /// Sums over all segments, so that a release looks at one census only.
+    /// Totals over all segments, so that a release has to visit only one of them.
     live_frame_bytes: u64,
     file_bytes: u64,
     condemned_bytes: u64,
-    /// Whether the store waits to be compacted.
+    /// Whether the store is queued for compaction.
     pub(super) queued: bool,
 }
 
-/// What a look into a segment has found.
+/// What was found when a segment was loaded.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Survey {
     pub(super) items: u64,
@@ -29,9 +29,9 @@ pub(super) struct Survey {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Census {
-    /// Whether the segment was looked into since the start.
+    /// Whether the segment has been loaded since the start.
     surveyed: bool,
-    /// Whether an item in it cannot be read, so that it cannot be moved.
+    /// Whether it has an unreadable item, which prevents its compaction.
     stuck: bool,
     /// Whether it is dead and only waits to be removed.
     is_condemned: bool,
@@ -39,18 +39,18 @@ struct Census {
     is_adopted: bool,
     live_items: u64,
     live_bytes: u64,
-    /// Bytes of all items, dead or alive; in an adopted file everything counts that is not live.
+    /// Bytes of all items, live or dead. In an adopted file this includes all other bytes too.
     item_bytes: u64,
     file_bytes: u64,
 }
 
 impl Account {
-    /// A segment that exists, with unknown contents.
+    /// Adds a segment that exists but has not been loaded.
     pub(super) fn found(&mut self, segment: u32) {
         self.segments.insert(segment, Census::default());
     }
 
-    /// The contents of a segment; all of it lives until released.
+    /// Sets the contents of a loaded segment. All its items count as live until they are released.
     pub(super) fn surveyed(&mut self, segment: u32, found: Survey) {
         let census = Census {
             surveyed: true,
@@ -94,14 +94,14 @@ impl Account {
         self.file_bytes += frame_bytes;
     }
 
-    /// The item is dead; answers whether it was the last one of its segment.
+    /// Counts an item as dead. Returns whether it was the last live item of its segment.
     pub(super) fn released(&mut self, segment: u32, item_bytes: u64) -> bool {
         let Some(census) = self
             .segments
             .get_mut(&segment)
             .filter(|census| census.live_items > 0)
         else {
-            // Settled while it was moved, in a store that is dropped: everything is released already.
+            // The item was settled during a move, in a dropped store whose items are all released.
             tracing::debug!(segment, "released an item that was not live");
             return false;
         };
@@ -112,7 +112,7 @@ impl Account {
         census.live_items == 0
     }
 
-    /// Everything is dead; answers the segments.
+    /// Counts all items as dead. Returns all segments.
     pub(super) fn released_all(&mut self) -> Vec<u32> {
         for census in self.segments.values_mut() {
             census.surveyed = true;
@@ -123,7 +123,7 @@ impl Account {
         self.segments.keys().copied().collect()
     }
 
-    /// Everything in the segment is dead, whatever was released before.
+    /// Counts all items of the segment as dead, whether or not they were released.
     pub(super) fn killed(&mut self, segment: u32) {
         if let Some(census) = self.segments.get_mut(&segment) {
             self.live_frame_bytes -= census.live_frame_bytes();
@@ -131,19 +131,19 @@ impl Account {
         }
     }
 
-    /// The segment cannot be compacted: it stays until all in it is dead.
+    /// Excludes the segment from compaction. It stays until all its items are dead.
     pub(super) fn is_stuck(&mut self, segment: u32) {
         if let Some(census) = self.segments.get_mut(&segment) {
             census.stuck = true;
         }
     }
 
-    /// Whether the segments hold more than twice what lives and what is allowed beyond.
+    /// Returns whether the segments take more than twice the live bytes plus the allowance.
     pub(super) fn is_wasteful(&self, dead_bytes_allowed: u64) -> bool {
         self.file_bytes - self.condemned_bytes > 2 * self.live_frame_bytes + dead_bytes_allowed
     }
 
-    /// The segment with the least life in it, if less than half of it lives.
+    /// Returns the segment with the smallest live fraction, if that is less than half.
     pub(super) fn victim(&self) -> Option<u32> {
         let half_dead = self.segments.iter().filter(|(_, census)| {
             census.surveyed
@@ -158,7 +158,7 @@ impl Account {
             .map(|(segment, _)| *segment)
     }
 
-    /// Each segment on its own.
+    /// Returns the usage of each segment.
     pub(super) fn each(&self) -> Vec<SegmentUsage> {
         let usage = self.segments.iter().map(|(segment, census)| SegmentUsage {
             segment: *segment,
@@ -181,7 +181,8 @@ impl Account {
             .is_some_and(|census| census.surveyed && census.live_items == 0)
     }
 
-    /// Answers whether the segment is dead, and was not condemned before. A new item in it undoes this.
+    /// Marks a dead segment as a pending delete. Returns false if it is not dead or was marked
+    /// before. Appending an item clears the mark.
     pub(super) fn condemn(&mut self, segment: u32) -> bool {
         let is_due = self.is_dead(segment) && !self.is_condemned(segment);
         if let Some(census) = self.segments.get_mut(&segment).filter(|_| is_due) {

@@ -1,6 +1,5 @@
-//! Journal files that become segments as they are, under a second name, and reading from them.
-//!
-//! Knows files and their footers; not when a file is worth it.
+//! Turns a journal file into a segment by adding a footer and a hard link, and reads items from
+//! such a file. `crate::adoption` decides which files are adopted.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::Path;
@@ -21,13 +20,15 @@ use crate::journal::pool::SealedFile;
 use crate::location::{Location, StoreId};
 
 impl SegmentStore {
-    /// Whether a file of so many bytes can be a segment. A small one never is, or there would be many.
+    /// Returns whether a file of this size can be adopted. Small files never are, or there would be
+    /// too many segments.
     pub(crate) fn may_adopt(&self, bytes: u64) -> bool {
         bytes >= self.segment_bytes && !self.links_refused.load(Ordering::Relaxed)
     }
 
-    /// Makes a full journal file a segment of the store, with these items in it; answers its sequence.
-    /// Everything is durable then, and the file has two names. `None` when it cannot have a second one.
+    /// Makes a sealed journal file a segment of the store that holds `entries`, and returns its
+    /// sequence number. The segment is then durable, and the file has two links. Returns `None` if
+    /// the file cannot be linked.
     pub(crate) fn adopt(
         &self,
         store: StoreId,
@@ -78,8 +79,9 @@ impl SegmentStore {
         Ok(Some(key.1))
     }
 
-    /// Writes header and footer behind the end of the journal file, where the journal reads nothing. False
-    /// when it has two names already: it was adopted before a restart, and what else it holds is copied.
+    /// Writes the segment header and footer after the journal's end mark, where the journal never
+    /// reads. Returns false if the file already has two links: it was adopted before a restart, and
+    /// its other live items are copied.
     fn write_adoption(
         &self,
         key: Key,
@@ -102,8 +104,8 @@ impl SegmentStore {
         file.sync().during("sync", path).map(|()| true)
     }
 
-    /// Gives the file the name of a segment, durably; false when files can have only one name here. Comes
-    /// last: whatever has this name has a whole footer.
+    /// Durably links the file under a segment name. Returns false if hard links are not supported.
+    /// This is the last step, so a file with that name always has a complete footer.
     fn name(&self, key: Key, path: &Path) -> Result<bool> {
         match self.files.disk().link(path, &self.files.path(key)) {
             Err(error) if is_refused(&error) => {
@@ -113,14 +115,15 @@ impl SegmentStore {
             }
             linked => linked.during("link", path)?,
         }
-        // A store that was empty in between numbers its segments from the start again.
+        // A store that was empty in between restarts its numbering, so a cached handle may be
+        // stale.
         self.files.forget(key);
         self.files.sync_dir().during("sync", self.files.dir())?;
         Ok(true)
     }
 
-    /// `read_run` for an adopted file: from the beginning of a record to where the one with the item ends, at
-    /// least.
+    /// `read_ahead` for an adopted file. Reads from the start of a record to at least the end of
+    /// the record that holds the item.
     pub(super) fn read_records(
         &self,
         segment: &SegmentFile,
@@ -159,7 +162,8 @@ impl SegmentStore {
     }
 }
 
-/// Whether the file system has no second names, or no more of them.
+/// Returns whether the error means that hard links are unavailable, or that the link limit is
+/// reached.
 fn is_refused(error: &io::Error) -> bool {
     matches!(
         error.kind(),

@@ -1,4 +1,4 @@
-//! Walks over a segment past what is damaged.
+//! Checks a segment, continuing after damaged ranges.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::error::{Result, StorageError};
 use crate::journal::record;
 use crate::location::FileId;
 
-/// Shows every readable item, and notes every stretch that is not.
+/// Passes every readable item to `show`, and records every damaged range.
 pub(crate) fn walk(
     walk: &mut Walk<'_>,
     key: Key,
@@ -80,7 +80,7 @@ fn next_item(bytes: &Bytes, from: u64, end: u64) -> Option<u64> {
         .find(|at| item_at(bytes, *at).is_some())
 }
 
-/// An adopted journal file: its header lies behind its records.
+/// The segment header of an adopted journal file, which comes after its records.
 struct Adopted {
     header: usize,
     items: u32,
@@ -91,7 +91,7 @@ impl Adopted {
         if matches!(format::decode_file_header(bytes), FileHeader::Valid { .. }) {
             return None;
         }
-        // From the end, for whatever a message holds lies before.
+        // Search from the end, because a message body before the header could look like one.
         let offsets = (0..bytes.len()).step_by(format::ALIGNMENT as usize);
         offsets.rev().find_map(
             |header| match format::decode_file_header(bytes.get(header..)?) {
@@ -106,14 +106,14 @@ impl Adopted {
         )
     }
 
-    /// Shows the items that lie in undamaged records.
+    /// Passes the items in undamaged records to `show`.
     fn walk(&self, walk: &mut Walk<'_>, mut show: impl FnMut(u64, u64, Bytes)) {
         let bytes = walk.bytes;
         let table = self.header + format::FILE_HEADER_BYTES as usize;
         let mut fields = bytes.get(table..).unwrap_or_default();
         let entries = std::iter::from_fn(|| format::decode_entry(&mut fields));
         let entries: Vec<Entry> = entries.take(self.items as usize).collect();
-        // The generation is told twice.
+        // The generation is stored twice: in the journal header and in the footer.
         let file = match record::decode_file_header(bytes) {
             record::FileHeader::Valid { file, .. } => Some(file),
             _ => format::decode_records(&mut fields).map(|records| records.file),

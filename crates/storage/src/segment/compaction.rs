@@ -1,6 +1,5 @@
-//! Which segments are worth copying, and what is in them.
-//!
-//! Knows counts and files; not which items live: the owner says so, and the background thread moves them.
+//! Selects the stores and segments to compact. The owner says which items are live, and `mover`
+//! copies them.
 
 use std::sync::atomic::Ordering;
 
@@ -10,19 +9,20 @@ use super::{RecoveredItem, SegmentStore};
 use crate::error::{During, Result};
 use crate::location::{Location, StoreId};
 
-/// However many stores there are, a segment below this is not worth copying.
+/// The minimum allowance of a store, however many there are. Less is not worth a compaction.
 const DEAD_BYTES_ALLOWED_MIN: u64 = 256 << 10;
 
-/// A segment that is to be emptied.
+/// A segment that was selected for compaction.
 #[derive(Debug)]
 pub(crate) struct Victim {
     pub(crate) segment: u32,
-    /// All its items, dead ones too, in the order of their writing.
+    /// All its items, including dead ones, in the order in which they were written.
     pub(crate) items: Vec<RecoveredItem>,
 }
 
 impl SegmentStore {
-    /// Remembers the store if it has become wasteful, and wakes the background thread.
+    /// Queues the store for compaction if it has too much dead data, and wakes the background
+    /// thread.
     pub(super) fn note_waste(&self, store: StoreId, account: &mut Account) {
         if account.queued || !account.is_wasteful(self.dead_bytes_share()) {
             return;
@@ -32,7 +32,7 @@ impl SegmentStore {
         self.bell.ring();
     }
 
-    /// Dead bytes that each store may hold beyond as many as live.
+    /// Dead bytes that each store may hold in excess of its live bytes.
     fn dead_bytes_share(&self) -> u64 {
         let stores = self.store_count.load(Ordering::Relaxed).max(1);
         let least = DEAD_BYTES_ALLOWED_MIN.min(self.segment_bytes);
@@ -43,13 +43,13 @@ impl SegmentStore {
         !self.wasteful.lock().is_empty()
     }
 
-    /// A store that has become wasteful.
+    /// Takes a store from the compaction queue.
     pub(crate) fn take_wasteful(&self) -> Option<StoreId> {
         self.wasteful.lock().pop()
     }
 
-    /// The segment of the store that gives most room for least copying; nothing is appended to it from
-    /// here on. `None` when the store is not wasteful (any more).
+    /// Selects the store's segment that frees the most space for the least copying, and stops
+    /// appending to it. Returns `None` if the store does not need a compaction now.
     pub(crate) fn victim(&self, store: StoreId) -> Result<Option<Victim>> {
         let Some(held) = self.store(store) else {
             return Ok(None);
@@ -88,8 +88,8 @@ impl SegmentStore {
         Ok(items.collect())
     }
 
-    /// Everything that anybody wants was moved out of the segment. If some of it could not be read, it
-    /// stays where it is.
+    /// Records that the live items were moved out of the segment, which is now dead. If some were
+    /// unreadable, the segment is kept instead.
     pub(crate) fn compacted(&self, store: StoreId, segment: u32, unreadable: usize) {
         let Some(held) = self.store(store) else {
             return;

@@ -1,14 +1,12 @@
-//! What is in an open segment, remembered for its footer so that it need not be read back: as much of it as
-//! all open segments together may take.
-//!
-//! Knows entries and a budget; not files.
+//! Caches the footer entries of an open segment, so that closing it need not read the items back.
+//! All open segments share one memory budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::format::Entry;
 
-/// Entries that all open segments of a tier remember together: 24 MiB.
+/// The most entries that all open segments of a tier cache together: 24 MiB.
 pub(super) const ENTRIES_MAX: u64 = 1 << 20;
 /// Entries that are reserved at once.
 const RESERVED_AT_ONCE: u64 = 256;
@@ -18,7 +16,7 @@ const RESERVED_AT_ONCE: u64 = 256;
 pub(super) struct Remembered {
     entries: Vec<Entry>,
     reserved: u64,
-    /// What is left for all.
+    /// The remainder of the shared budget, in entries.
     budget: Arc<AtomicU64>,
 }
 
@@ -31,7 +29,8 @@ impl Remembered {
         }
     }
 
-    /// Remembers one more; answers false when there is no room, and what was remembered is of no use.
+    /// Caches one more entry. Returns false if the budget is exhausted; the cache is then
+    /// incomplete and useless.
     pub(super) fn push(&mut self, entry: Entry) -> bool {
         if self.entries.len() as u64 == self.reserved && !self.reserve() {
             return false;

@@ -1,7 +1,6 @@
-//! Every byte of a segment: its header, the items, and the footer that a closed one ends with.
+//! The format of a segment: its header, its items, and the footer of a closed one. No I/O.
 //!
-//! Pure encoding and decoding; no files. All integers are little-endian. `on-disk.md` says the same in
-//! prose and must be kept in step.
+//! All integers are little-endian. `on-disk.md` describes the same layout and must be kept in step.
 
 use bytes::Buf;
 
@@ -16,23 +15,24 @@ pub(super) const ENTRY_BYTES: u64 = 24;
 pub(super) const TRAILER_BYTES: u64 = 40;
 const FILE_ID_BYTES: u64 = 8;
 const LANDMARK_BYTES: u64 = 4;
-/// Items begin at multiples of this, so that a search for them after damage has fewer places to try.
+/// Items begin at multiples of this, so that the search for the next item after damage has fewer
+/// offsets to try.
 pub(super) const ALIGNMENT: u64 = 8;
 
 const MAGIC: [u8; 8] = *b"SLQSEGM\0";
 const TRAILER_MAGIC: [u8; 8] = *b"SLQFOOT\0";
 const ITEM_MARK: u32 = 0x4D45_5449;
 
-/// The two kinds of segments, by the format that their headers name.
+/// The two kinds of segments. The value is the format version in the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Written as one: items with headers of their own.
+    /// Written as a segment: each item has its own header.
     Written = 1,
-    /// A journal file: items lie in its records, and the header lies behind them.
+    /// A former journal file: items are inside its records, and the segment header follows them.
     Adopted = 2,
 }
 
-/// What the header of a segment says.
+/// The result of decoding a segment header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FileHeader {
     Valid {
@@ -48,7 +48,7 @@ pub(super) enum FileHeader {
     Bad,
 }
 
-/// What precedes each item.
+/// The header that precedes each item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ItemHeader {
     pub(super) crc: u32,
@@ -75,10 +75,10 @@ impl Entry {
     }
 }
 
-/// What must be known of an adopted file to find the record that an item lies in.
+/// The data needed to find the record that holds an item in an adopted file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Records {
-    /// Its generation as a journal file: every record names it.
+    /// The file's generation in the journal, which every record header contains.
     pub(super) file: FileId,
     pub(super) landmarks: Landmarks,
 }
@@ -91,7 +91,7 @@ pub(super) struct Trailer {
     pub(super) item_bytes: u64,
     pub(super) entries_offset: u64,
     pub(super) entries_crc: u32,
-    /// Landmarks behind the entries; none in a segment that was written as one.
+    /// The number of sparse index offsets after the entries; 0 unless the segment is adopted.
     pub(super) landmarks: u32,
 }
 
@@ -103,7 +103,7 @@ impl Trailer {
         }
     }
 
-    /// Bytes of the items and what lies between them.
+    /// The offset at which the items, and whatever is between them, end.
     pub(super) fn items_end(&self) -> u64 {
         match self.kind() {
             Kind::Written => self.entries_offset,
@@ -171,7 +171,7 @@ fn parse_file_header(bytes: &[u8]) -> Option<FileHeader> {
     })
 }
 
-/// Appends header, parts and padding; answers the bytes of the item itself.
+/// Appends an item to `out`: header, parts and padding.
 pub(super) fn encode_item(
     out: &mut Vec<u8>,
     id: u64,
@@ -195,7 +195,7 @@ pub(super) fn encode_item(
     out.resize(start + item_frame_bytes(len as u64) as usize, 0);
 }
 
-/// The header, if these bytes begin like an item. Only `item_bytes` tells whether it is one.
+/// Decodes an item header if the bytes have the item mark. Only `item_range` verifies the checksum.
 pub(super) fn decode_item_header(bytes: &[u8]) -> Option<ItemHeader> {
     let mut fields = bytes.get(..ITEM_HEADER_BYTES as usize)?;
     let mark = fields.get(28..)?.try_get_u32_le().ok()?;
@@ -216,7 +216,8 @@ pub(super) fn decode_item_header(bytes: &[u8]) -> Option<ItemHeader> {
     })
 }
 
-/// Range of the item itself within its frame (header first), if the frame is whole and undamaged.
+/// Returns the range of the item's data within its frame, which begins with the header. Returns
+/// `None` if the frame is incomplete or damaged.
 pub(super) fn item_range(frame: &[u8]) -> Option<std::ops::Range<usize>> {
     let header = decode_item_header(frame)?;
     let range = ITEM_HEADER_BYTES as usize..ITEM_HEADER_BYTES as usize + header.len as usize;
@@ -229,7 +230,7 @@ pub(super) fn item_frame_bytes(item_bytes: u64) -> u64 {
     (ITEM_HEADER_BYTES + item_bytes).next_multiple_of(ALIGNMENT)
 }
 
-/// The whole footer of a segment that was written as one, whose items end at `entries_offset`.
+/// Encodes the footer of a written segment whose items end at `entries_offset`.
 pub(super) fn encode_footer(entries: &[Entry], entries_offset: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(entries.len() * ENTRY_BYTES as usize + TRAILER_BYTES as usize);
     encode_entries(&mut out, entries);
@@ -237,7 +238,7 @@ pub(super) fn encode_footer(entries: &[Entry], entries_offset: u64) -> Vec<u8> {
     out
 }
 
-/// What is put behind the end of a journal file to make it a segment: header and footer.
+/// Encodes the header and footer that are appended to a journal file to make it a segment.
 pub(super) fn encode_adoption(
     key: (StoreId, u32),
     entries: &[Entry],
@@ -266,7 +267,7 @@ pub(super) fn encode_entries(out: &mut Vec<u8>, entries: &[Entry]) {
     }
 }
 
-/// The trailer of the table that begins at `table` in `out`.
+/// Appends the trailer for the table that begins at offset `table` of `out`.
 fn encode_trailer(
     out: &mut Vec<u8>,
     table: usize,
@@ -291,7 +292,7 @@ fn count_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// The trailer, if the last bytes of a file of `file_bytes` are one.
+/// Decodes the trailer from the last bytes of a file of length `file_bytes`, if it has a valid one.
 pub(super) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
     let (summed, mut crc) = bytes.get(..TRAILER_BYTES as usize)?.split_at_checked(36)?;
     if !summed.starts_with(&TRAILER_MAGIC) || crc.try_get_u32_le().ok()? != crc32c::crc32c(summed) {
@@ -313,7 +314,7 @@ pub(super) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
     (end == file_bytes).then_some(trailer)
 }
 
-/// What follows the entries of an adopted file.
+/// Decodes the file id and sparse index that follow the entries of an adopted file.
 pub(super) fn decode_records(fields: &mut &[u8]) -> Option<Records> {
     let file = FileId(fields.try_get_u64_le().ok()?);
     let landmarks = std::iter::from_fn(|| fields.try_get_u32_le().ok()).collect();

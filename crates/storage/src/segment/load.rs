@@ -11,9 +11,9 @@ use crate::error::{During, Result};
 use crate::location::StoreId;
 
 impl SegmentStore {
-    /// The items in the segments of the store, oldest first, each with the place it can be read at. All
-    /// count as live until released. Looks into segments only here, so it may be left until the
-    /// store is needed.
+    /// Returns the items in the store's segments with their locations, oldest first. All count as
+    /// live until they are released. Segments are not read before this call, so it can be postponed
+    /// until the store is needed.
     pub fn recover(&self, store: StoreId) -> Result<RecoveredItems<'_>> {
         let mut sources = Vec::new();
         if let Some(held) = self.store(store) {
@@ -33,14 +33,14 @@ impl SegmentStore {
         Ok(RecoveredItems::new(&self.files, sources))
     }
 
-    /// Which ids each segment of the store holds, oldest segment first. Looks into all of them, as
-    /// `recover` does, and remembers nothing.
+    /// Returns the id range of each segment of the store, oldest segment first. Loads all segments
+    /// as `recover` does, but keeps no items in memory.
     pub fn spans(&self, store: StoreId) -> Result<Vec<SegmentSpan>> {
         self.recover(store)?.spans()
     }
 
-    /// The items of some of the store's segments, as `recover` would answer them. They are read into the
-    /// memory of `table`, which `RecoveredItems::into_table` gives back.
+    /// Returns the items of some of the store's segments, as `recover` would. `table` is used as
+    /// the read buffer, and `RecoveredItems::into_table` returns it.
     pub fn items_of_spans(
         &self,
         store: StoreId,
@@ -66,7 +66,7 @@ impl SegmentStore {
         }
     }
 
-    /// Looks into a segment for the first time since the start.
+    /// Loads a segment for the first time since the start.
     pub(super) fn survey(&self, key: Key, held: &Store, writer: &mut Writer) -> Result<()> {
         let path = self.files.path(key);
         let file = self.files.get(key).during("open", &path)?;
@@ -75,13 +75,14 @@ impl SegmentStore {
         if let Some(trailer) = segment.trailer()? {
             let found = Survey {
                 items: trailer.items.into(),
-                // The account subtracts one from the other.
+                // Clamped, because the accounting subtracts one from the other.
                 item_bytes: trailer.item_bytes.min(trailer.items_end()),
                 file_bytes: trailer.items_end(),
                 is_adopted: trailer.kind() == Kind::Adopted,
             };
             held.account.lock().surveyed(key.1, found);
-            // Only an adopted file has a footer that is known to be durable, and needs it.
+            // Only the footer of an adopted file is known to be durable, and only that one is
+            // required.
             let bytes = match found.is_adopted {
                 true => segment.file.len().during("stat", &segment.path)?,
                 false => found.file_bytes,
@@ -93,7 +94,7 @@ impl SegmentStore {
             return self.bury_if_dead(key, held);
         }
         let Some(contents) = segment.contents()? else {
-            // Created and killed before anything in it was durable.
+            // The process was killed after creating the file, before anything in it was durable.
             held.account.lock().surveyed(key.1, Survey::default());
             writer.load_nothing(key.1);
             return self.bury_if_dead(key, held);
@@ -114,7 +115,8 @@ impl SegmentStore {
         self.bury_if_dead(key, held)
     }
 
-    /// Cuts a torn tail; gives an older segment the footer that was lost on the way to the disk.
+    /// Truncates a torn tail of the newest segment, or rewrites the footer that an older one lost
+    /// in a crash.
     fn tidy(&self, segment: &SegmentFile, contents: &Contents, is_newest: bool) -> Result<()> {
         if is_newest {
             return segment

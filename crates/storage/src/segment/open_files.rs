@@ -1,6 +1,5 @@
-//! Segment files that are open, the most recently used ones, so that many stores need few descriptors.
-//!
-//! Knows names and handles; not what is in the files.
+//! The names of segment files, and an LRU cache of their handles, so that many stores need few file
+//! descriptors.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,7 +16,7 @@ use crate::error::Result;
 use crate::location::StoreId;
 use crate::manifest::{self, ListedSegment, Manifest};
 
-/// A segment of a store.
+/// Identifies a segment by its store and sequence number.
 pub(crate) type Key = (StoreId, u32);
 
 #[derive(Debug)]
@@ -29,7 +28,7 @@ pub(super) struct OpenFiles {
     /// Where durable segments are listed.
     manifest: Option<Arc<Manifest>>,
     files: Mutex<Files>,
-    /// Footer entries that open segments may still remember, all together.
+    /// The remaining budget of the footer caches, in entries.
     memory: Arc<AtomicU64>,
 }
 
@@ -43,7 +42,8 @@ struct Files {
 struct Open {
     file: Arc<dyn DiskFile>,
     used: u64,
-    /// Read when an item of an adopted file is; it goes with the handle, so that both are bounded by it.
+    /// The record index of an adopted file, loaded with the first read. It is evicted with the
+    /// handle, so one limit bounds both.
     records: Option<Arc<Records>>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn name(key: Key) -> String {
     format!("{}-{:08x}.segment", key.0, key.1)
 }
 
-/// The segment with this file name, if it is one.
+/// Parses the file name of a segment. Returns `None` for any other name.
 pub(crate) fn parse_name(name: &str) -> Option<Key> {
     let (store, segment) = name.strip_suffix(".segment")?.split_once('-')?;
     let store = u64::from_str_radix(store, 16)
@@ -83,7 +83,7 @@ impl OpenFiles {
         }
     }
 
-    /// Room for what a new open segment remembers.
+    /// Creates the footer cache for a new segment.
     pub(super) fn remembered(&self) -> Remembered {
         Remembered::new(&self.memory)
     }
@@ -126,13 +126,13 @@ impl OpenFiles {
         if let Some(file) = held {
             return Ok(file);
         }
-        // Opened without the lock: another reader may open it too, and the last one stays.
+        // Opened without the lock. If another reader opens it too, the last handle is kept.
         let file = self.disk.open(&self.path(key))?;
         self.files.lock().insert(key, &file, self.files_max);
         Ok(file)
     }
 
-    /// Where the records of an adopted file are, if somebody has asked lately.
+    /// Returns the record index of an adopted file, if it is cached.
     pub(super) fn records(&self, key: Key) -> Option<Arc<Records>> {
         self.files.lock().open.get(&key)?.records.clone()
     }
@@ -147,7 +147,7 @@ impl OpenFiles {
         &*self.disk
     }
 
-    /// The file is about to go; whoever has it open may go on reading.
+    /// Evicts the handle of a file that is about to be removed. Readers that hold it can continue.
     pub(super) fn forget(&self, key: Key) {
         self.files.lock().open.remove(&key);
     }
@@ -178,7 +178,7 @@ impl Files {
         if self.open.len() <= files_max {
             return;
         }
-        // A look at all of a few hundred is cheaper than the system call that brought us here.
+        // Scanning a few hundred entries is cheaper than the `open` call that preceded this.
         let oldest = self
             .open
             .iter()

@@ -1,6 +1,4 @@
-//! A stretch of a segment in memory, from which several items are served after one read.
-//!
-//! Knows the frames of items; not files.
+//! A buffer that serves several items of a segment from one read.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,19 +8,19 @@ use bytes::Bytes;
 use super::{format, records};
 use crate::location::Location;
 
-/// A stretch of a segment in memory.
+/// A byte range of a segment, in memory.
 #[derive(Debug, Clone)]
 pub struct Run {
     pub(super) segment: u32,
     pub(super) start: u32,
     pub(super) bytes: Bytes,
-    /// Where undamaged records lie in a stretch of an adopted file; `None` when each item can be checked by
-    /// itself.
+    /// For an adopted file, the ranges of its undamaged records. `None` if each item has its own
+    /// checksum.
     pub(super) records: Option<Arc<[Range<usize>]>>,
 }
 
 impl Run {
-    /// The item, if it lies in this stretch whole and undamaged.
+    /// Returns the item if it is completely within the buffer and undamaged.
     pub fn get(&self, location: &Location) -> Option<Bytes> {
         if location.segment != self.segment {
             return None;
@@ -37,7 +35,7 @@ impl Run {
         (end - start == len).then(|| self.bytes.slice(from + start..from + end))
     }
 
-    /// Bytes that the stretch holds in memory for as long as any item of it is held.
+    /// The size of the buffer. It stays in memory as long as any item from it is held.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }

@@ -1,7 +1,5 @@
-//! Reads segments back after a restart: what is in a closed one by its footer, in an open one by its
-//! items, and where a torn tail begins.
-//!
-//! Knows one file at a time; not which items live.
+//! Reads the index of one segment file. A closed segment has it in its footer. An open one is
+//! scanned item by item, up to its end or a torn tail.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,11 +10,11 @@ use crate::disk::{DiskFile, read_full_at};
 use crate::error::{During, Result, StorageError};
 use crate::journal::record;
 
-/// Bytes read in one call while items are walked, unless one is larger.
+/// The size of one read during a scan, unless an item is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
 pub(super) const ADOPTED_FOOTER: &str = "invalid footer of a segment (a former journal file)";
 
-/// An open file of a segment, and its name for errors.
+/// An open segment file, with its path for error messages.
 #[derive(Debug)]
 pub(super) struct SegmentFile {
     pub(super) key: Key,
@@ -24,10 +22,10 @@ pub(super) struct SegmentFile {
     pub(super) file: Arc<dyn DiskFile>,
 }
 
-/// What is in a segment.
+/// The index of a segment.
 #[derive(Debug)]
 pub(super) struct Contents {
-    /// The items, in the order of their writing.
+    /// The items, in the order in which they were written.
     pub(super) entries: Vec<Entry>,
     /// Where they end.
     pub(super) end: u64,
@@ -35,7 +33,7 @@ pub(super) struct Contents {
     pub(super) closed: bool,
 }
 
-/// How far a segment goes.
+/// Where the items of a segment end, and whether it is closed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Extent {
     /// Where the items end.
@@ -59,7 +57,7 @@ impl SegmentFile {
         Ok(if self.check_header()? { trailer } else { None })
     }
 
-    /// Everything in the segment; `None` when not even the header was made durable.
+    /// Reads the index of the segment. Returns `None` if not even its header became durable.
     pub(super) fn contents(&self) -> Result<Option<Contents>> {
         let mut table = Vec::new();
         let Some(extent) = self.load_entries(&mut table)? else {
@@ -73,9 +71,9 @@ impl SegmentFile {
         }))
     }
 
-    /// The entries as a footer holds them, in place of what is in `table`: from the footer when there
-    /// is a whole one, else from the items themselves, up to a torn tail. `None` when not even the
-    /// header was made durable.
+    /// Replaces the contents of `table` with the entries in footer encoding. They come from the
+    /// footer if it is intact, and otherwise from a scan of the items up to a torn tail. Returns
+    /// `None` if not even the header became durable.
     pub(super) fn load_entries(&self, table: &mut Vec<u8>) -> Result<Option<Extent>> {
         if let Some(trailer) = self.trailer()?
             && self.load_table(&trailer, table)?
@@ -95,7 +93,7 @@ impl SegmentFile {
         Ok(Some(Extent { end, closed: false }))
     }
 
-    /// Where the records of an adopted file are; `None` for a segment that was written as one.
+    /// Reads the record index of an adopted file. Returns `None` for a written segment.
     pub(super) fn records(&self) -> Result<Option<Records>> {
         let adopted = |trailer: &Trailer| trailer.kind() == Kind::Adopted;
         let Some(trailer) = self.trailer()?.filter(adopted) else {
@@ -108,8 +106,8 @@ impl SegmentFile {
         Ok(format::decode_records(&mut fields))
     }
 
-    /// What lies between the items and the trailer; answers whether it was written whole. That of an
-    /// adopted file was, before it got its name.
+    /// Reads the table between the items and the trailer, and returns whether it is intact. For an
+    /// adopted file an invalid table is an error, because it was synced before the file was linked.
     fn load_table(&self, trailer: &Trailer, table: &mut Vec<u8>) -> Result<bool> {
         self.read_into(trailer.entries_offset, trailer.table_bytes(), table)?;
         let is_whole = table.len() as u64 == trailer.table_bytes()
@@ -172,7 +170,8 @@ impl SegmentFile {
                 wanted = WINDOW_BYTES;
                 continue;
             }
-            // Nothing whole in the window: the item is larger than it, or there is none.
+            // The window holds no complete item: either the item is larger than the window, or
+            // there is none.
             let header = format::decode_item_header(&window);
             let frame = header.map_or(0, |header| format::item_frame_bytes(u64::from(header.len)));
             if frame <= window.len() as u64 || wanted == frame {
@@ -184,7 +183,7 @@ impl SegmentFile {
         Ok((entries, start))
     }
 
-    /// An error if what is missing at `offset` was durable once, because a later item says so.
+    /// Returns an error if a later item shows that the invalid data at `offset` was durable once.
     fn forbid_damage(&self, offset: u64, what: &'static str) -> Result<()> {
         let mut at = (offset + 1).next_multiple_of(format::ALIGNMENT);
         loop {
@@ -212,14 +211,14 @@ impl SegmentFile {
         }
     }
 
-    /// Up to `len` bytes; fewer at the end of the file.
+    /// Reads `len` bytes, or fewer at the end of the file.
     pub(super) fn read(&self, offset: u64, len: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.read_into(offset, len, &mut bytes)?;
         Ok(bytes)
     }
 
-    /// The same, in place of what is in `bytes`.
+    /// As `read`, but replaces the contents of `bytes`.
     fn read_into(&self, offset: u64, len: u64, bytes: &mut Vec<u8>) -> Result<()> {
         let rest = self.len()?.saturating_sub(offset);
         bytes.resize(len.min(rest) as usize, 0);
@@ -261,7 +260,7 @@ fn entry_of(frame: &[u8], offset: u64) -> Option<Entry> {
     })
 }
 
-/// For errors about a segment that has only a key and a path.
+/// Converts a failure to open a segment into a storage error.
 pub(super) fn missing(key: Key, error: std::io::Error, path: &Path) -> StorageError {
     if error.kind() == std::io::ErrorKind::NotFound {
         return StorageError::NoSuchSegment {

@@ -1,19 +1,17 @@
-//! Finds the undamaged records in a stretch of an adopted journal file: a record is checked as a whole, and
-//! then vouches for every item in it.
-//!
-//! Knows records; not which items lie in them.
+//! Finds the undamaged records in a byte range of an adopted journal file. Items there have no
+//! checksum of their own: the checksum of a record covers all its items.
 
 use std::ops::Range;
 
 use crate::journal::record;
 use crate::location::FileId;
 
-/// What is in a stretch that begins where a record does.
+/// The records in a byte range that begins at a record boundary.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Stretch {
-    /// Undamaged records, in order; those that lie side by side are one range.
+    /// The undamaged records, in order. Adjacent ones are merged into one range.
     pub(super) whole: Vec<Range<usize>>,
-    /// The payload of the record that is not in the stretch to its end.
+    /// The payload of the record that extends beyond the range, if there is one.
     pub(super) cut: Option<Range<usize>>,
 }
 
@@ -23,7 +21,7 @@ impl Stretch {
         let mut at = 0;
         while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
             let Some(header) = record::decode_record_header(rest, file) else {
-                // Damaged: the next record can only be found by looking for it.
+                // The header is damaged, so search for the next record.
                 at += record::ALIGNMENT as usize;
                 continue;
             };
@@ -44,7 +42,8 @@ impl Stretch {
         found
     }
 
-    /// From the end of the last undamaged record before `offset` to the beginning of the next one.
+    /// Returns the range from the end of the last undamaged record before `offset` to the start of
+    /// the next one.
     pub(super) fn damage_around(&self, offset: usize) -> Range<usize> {
         let header_bytes = record::RECORD_HEADER_BYTES as usize;
         let next = self.whole.partition_point(|record| record.start <= offset);
@@ -70,7 +69,7 @@ impl Stretch {
     }
 }
 
-/// Whether an item lies in one of these undamaged records.
+/// Returns whether the item is within one of these undamaged records.
 pub(super) fn hold(records: &[Range<usize>], item: &Range<usize>) -> bool {
     let begun = records.partition_point(|record| record.start <= item.start);
     let last = begun.checked_sub(1).and_then(|last| records.get(last));

@@ -1,6 +1,4 @@
-//! The items of a store as they are found after a restart, one segment at a time.
-//!
-//! Knows the order of segments and items; not which of them live.
+//! Iterates over the items in a store's segments after a restart, one segment at a time.
 
 use std::{io, vec};
 
@@ -13,24 +11,24 @@ use crate::location::{Location, StoreId};
 /// An item found in the segments of a store after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecoveredItem {
-    /// The owner's number for it.
+    /// The id that the owner gave it.
     pub id: u64,
-    /// What the owner gave with it.
+    /// The attributes that the owner stored with it.
     pub attributes: u64,
-    /// Where it lies.
+    /// Where it can be read.
     pub location: Location,
 }
 
-/// Which ids a segment holds, so that a store can be taken in piece by piece, in the order of its ids.
+/// The range of ids in a segment, so that a store can be loaded incrementally in id order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentSpan {
-    /// Its sequence within the store.
+    /// The segment's sequence number within the store.
     pub segment: u32,
     /// The lowest id in it.
     pub first_id: u64,
     /// The highest id in it.
     pub last_id: u64,
-    /// Items beyond were appended after the recovery began.
+    /// Items from this offset on were appended after the recovery began.
     end: u64,
 }
 
@@ -38,7 +36,7 @@ pub struct SegmentSpan {
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) key: Key,
-    /// Items beyond were appended after the recovery began.
+    /// Items from this offset on were appended after the recovery began.
     pub(super) end: u64,
 }
 
@@ -73,7 +71,7 @@ impl Iterator for RecoveredItems<'_> {
 }
 
 impl<'a> RecoveredItems<'a> {
-    /// The items of segments whose spans are known. The memory of `table` is used.
+    /// Iterates over the segments of these spans, with `table` as the read buffer.
     pub(super) fn of_spans(
         files: &'a OpenFiles,
         store: StoreId,
@@ -101,12 +99,12 @@ impl<'a> RecoveredItems<'a> {
         }
     }
 
-    /// The memory that was read into, to be used again: a new one costs more than the reading.
+    /// Returns the read buffer for reuse. Allocating a new one costs more than the read itself.
     pub fn into_table(self) -> Vec<u8> {
         self.table
     }
 
-    /// The spans of the segments; those without an item have none.
+    /// Returns the span of each segment that has items.
     pub(super) fn spans(mut self) -> Result<Vec<SegmentSpan>> {
         let mut spans = Vec::new();
         while let Some(source) = self.segments.next() {
@@ -149,10 +147,10 @@ impl<'a> RecoveredItems<'a> {
     fn load(&mut self, source: &Source) -> Result<()> {
         let key = source.key;
         let path = self.files.path(key);
-        // Nothing is left of the one before, whatever comes of this one.
+        // Discard the previous segment's entries, even if loading this one fails.
         self.read = usize::MAX;
         let file = match self.files.get(key) {
-            // Everything in it was released meanwhile.
+            // All its items were released meanwhile, and the file was removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened.during("open", &path)?,
         };

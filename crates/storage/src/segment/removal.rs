@@ -9,8 +9,8 @@ use crate::journal::pool::Pool;
 use crate::location::{Location, StoreId};
 
 impl SegmentStore {
-    /// The items are dead. Counts only, so it may be called under the owner's locks; a segment in which
-    /// nothing lives any more is removed by the background thread.
+    /// Marks the items as dead. It only updates counters, so it may be called under the owner's
+    /// locks. The background thread removes segments that have no live item left.
     pub fn release(&self, store: StoreId, dead: &[Location]) {
         let Some(held) = self.store(store) else {
             return;
@@ -25,7 +25,7 @@ impl SegmentStore {
         self.bury(emptied);
     }
 
-    /// Everything in the store is dead. As cheap as `release`.
+    /// Marks all items of the store as dead. As cheap as `release`.
     pub fn drop_store(&self, store: StoreId) {
         let Some(held) = self.store(store) else {
             return;
@@ -47,7 +47,8 @@ impl SegmentStore {
         self.bell.ring();
     }
 
-    /// The segments in which nothing lives since the last call. They count as waste no more.
+    /// Marks the segments that died since the last call as pending deletes, and returns them. They
+    /// no longer count towards compaction.
     pub(crate) fn condemn_dead(&self) -> Vec<Key> {
         let mut dead = mem::take(&mut *self.dead.lock());
         dead.retain(|(store, segment)| {
@@ -57,7 +58,8 @@ impl SegmentStore {
         dead
     }
 
-    /// Takes those of the segments that are still condemned out of the manifest, with one save.
+    /// Takes those of the segments that are still pending deletes out of the manifest, with one
+    /// save.
     pub(crate) fn unlist(&self, keys: &[Key]) -> Result<()> {
         let Some(manifest) = self.files.manifest() else {
             return Ok(());
@@ -66,7 +68,8 @@ impl SegmentStore {
             let Some(held) = self.store(key.0) else {
                 continue;
             };
-            // Under the account's lock: a segment that gets a new item later is listed again.
+            // Under the accounting lock, so that a segment that gets a new item later is listed
+            // again.
             let account = held.account.lock();
             if account.is_condemned(key.1) {
                 manifest.forget_segment(*key);
@@ -75,7 +78,8 @@ impl SegmentStore {
         manifest.save_if_listed(keys)
     }
 
-    /// Removes a condemned segment. One that was a journal file goes back to the journal, if that has use for it.
+    /// Removes a segment that is a pending delete. An adopted file is returned to the journal's
+    /// pool if the pool can use it.
     pub(crate) fn remove(
         &self,
         key: Key,
@@ -90,11 +94,11 @@ impl SegmentStore {
             let account = held.account.lock();
             (account.is_condemned(key.1), account.is_adopted(key.1))
         };
-        // The open segment may have got new items since.
+        // The open segment may have received new items since it was marked.
         if !is_condemned {
             return Ok(());
         }
-        // With the writer held, nobody can list it again before it is gone.
+        // While the writer lock is held, no other thread can list the segment again.
         self.unlist(&[key])?;
         writer.forget(key.1);
         self.files.forget(key);
@@ -109,7 +113,7 @@ impl SegmentStore {
         let mut account = held.account.lock();
         account.remove(key.1);
         if account.is_empty() {
-            // Whoever waits for this writer finds it retired and asks the table again.
+            // A thread that waits for this writer sees the flag and looks the store up again.
             writer.retired = true;
             drop(account);
             self.stores.lock().remove(&key.0);

@@ -1,6 +1,5 @@
-//! The open segment of one store: appends, syncs, and closes it with a footer when it is full.
-//!
-//! Used by one thread at a time. Knows where bytes go; not which items live.
+//! Writes the open segment of one store: appends items, syncs them, and closes the segment with a
+//! footer when it is full. One thread uses it at a time.
 
 use std::io::IoSlice;
 use std::mem;
@@ -16,17 +15,17 @@ use crate::error::{During, Result, StorageError};
 use crate::location::{Location, StoreId};
 use crate::options::RECORD_BYTES_MAX;
 
-/// Bytes gathered in memory before they are written, while a store has unsynced items.
+/// Appended items are buffered up to this size before they are written.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     open: Option<Open>,
-    /// Whether the directory has names that are not durable.
+    /// Whether a segment was created since the directory was last synced.
     created: bool,
-    /// Whether the newest segment on disk has been looked at.
+    /// Whether the newest segment on disk has been loaded.
     pub(super) loaded: bool,
-    /// Whether the store is not in the table any more; nothing may be appended.
+    /// Whether the store was removed from the table of stores. Nothing may be appended then.
     pub(super) retired: bool,
     newest: u32,
 }
@@ -34,26 +33,26 @@ pub(super) struct Writer {
 #[derive(Debug)]
 struct Open {
     key: Key,
-    /// Held from the first write to the sync, so that no failed write-back goes unseen.
+    /// Kept open from the first write until the sync, so that no write-back error is missed.
     file: Option<Arc<dyn DiskFile>>,
     buffer: Vec<u8>,
-    /// Where the buffer belongs.
+    /// The file offset of the buffer.
     written: u64,
-    /// What a sync of this process covered.
+    /// The offset up to which this process has synced the file.
     synced: u64,
-    /// What is in it; none when that is not known from the beginning on.
+    /// The footer entries; `None` unless all of them are cached.
     entries: Option<Remembered>,
 }
 
 impl Writer {
-    /// The newest segment on disk: appended to if it is open.
+    /// Continues with the newest segment on disk, and appends to it if it is not closed.
     pub(super) fn load(&mut self, key: Key, contents: &Contents) {
         self.loaded = true;
         self.newest = self.newest.max(key.1);
         if contents.closed {
             return;
         }
-        // What a killed process wrote may not be durable yet, so nothing vouches for it.
+        // What a killed process wrote may not be durable yet, so `synced` starts at 0.
         let open = Open {
             key,
             file: None,
@@ -65,13 +64,14 @@ impl Writer {
         self.open = Some(open);
     }
 
-    /// The newest segment is none that could be appended to, or there is none.
+    /// Continues without an open segment, because the newest one cannot be appended to or there is
+    /// none.
     pub(super) fn load_nothing(&mut self, newest: u32) {
         self.loaded = true;
         self.newest = self.newest.max(newest);
     }
 
-    /// The sequence of the next segment.
+    /// The sequence number of the next segment.
     pub(super) fn next(&self) -> u32 {
         self.newest + 1
     }
@@ -144,7 +144,7 @@ impl Writer {
         Ok(self.open.insert(open))
     }
 
-    /// Makes everything appended readable, and on the durable tier durable.
+    /// Writes the buffered items so that they can be read. On the durable tier, also syncs them.
     pub(super) fn sync(&mut self, files: &OpenFiles) -> Result<()> {
         if let Some(open) = self.open.as_mut() {
             open.write(files)?;
@@ -160,13 +160,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether a name must be made durable; asked once after a sync.
+    /// Returns whether the directory must be synced, and clears the flag. Call once after `sync`.
     pub(super) fn take_created(&mut self) -> bool {
         mem::take(&mut self.created)
     }
 
-    /// Ends the open segment with its footer. The items are read back for it if they are not remembered:
-    /// thousands of stores may have a segment open.
+    /// Closes the open segment with its footer. If the entries are not cached, they are read back
+    /// from the file. The cache is bounded because thousands of stores may have an open segment.
     pub(super) fn close(&mut self, files: &OpenFiles) -> Result<()> {
         let Some(mut open) = self.open.take() else {
             return Ok(());
@@ -204,8 +204,8 @@ impl Writer {
         files.note(open.key, &*segment.file, contents.end)
     }
 
-    /// Ends the open segment without a footer if it is this one: it is about to be compacted, and what
-    /// lives in it goes to another.
+    /// Stops appending to `segment` if it is the open one, without writing a footer. It is about to
+    /// be compacted, and its live items must go to another segment.
     pub(super) fn end(&mut self, files: &OpenFiles, segment: u32) -> Result<()> {
         if self.open.as_ref().is_some_and(|open| open.key.1 == segment) {
             self.sync(files)?;
@@ -219,7 +219,7 @@ impl Writer {
         self.open.take_if(|open| open.key.1 == segment);
     }
 
-    /// End of the open segment in the file, if that is the one.
+    /// Returns the written length of `segment` if it is the open one.
     pub(super) fn written(&self, segment: u32) -> Option<u64> {
         self.open
             .as_ref()
@@ -251,12 +251,12 @@ impl Open {
     }
 }
 
-/// Makes the items durable, then writes the footer behind them. The footer itself need not be durable:
-/// what it says can be read from the items; but it must never tell of items that are not.
+/// Syncs the items, then writes the footer after them. The footer need not be durable, because it
+/// can be rebuilt from the items. But it must never list items that are not durable.
 pub(super) fn write_footer(segment: &SegmentFile, entries: &[Entry], end: u64) -> Result<()> {
     segment.file.sync().during("sync", &segment.path)?;
     let footer = format::encode_footer(entries, end);
-    // The trailer is found at the very end, so nothing may lie behind it.
+    // The trailer must be the last bytes of the file.
     segment
         .file
         .set_len(end)
