@@ -1,8 +1,9 @@
-//! The commit threads: entries that became durable are applied here, in order, off the journal thread.
+//! The commit threads, which apply durable entries in order, so that the journal thread can go on
+//! writing.
 //!
-//! Each group belongs to one shard, each shard is one thread with one queue. While a thread sleeps, the
-//! journal thread does small work of its shard itself: waking another costs more than that. Knows groups
-//! as doors to knock at; not machines, batches or members.
+//! Each group belongs to one *shard*: a thread with a work queue. If a shard's thread is asleep and
+//! the work is small, the journal thread does the work *inline*, because waking the thread would
+//! cost more. A *turn* is a run of entries that are applied within one call of [`RunTurn`].
 
 use std::collections::HashMap;
 use std::panic::{self, AssertUnwindSafe};
@@ -15,21 +16,23 @@ use storage::{FlushSink, Flushed, Poisoned, Position, StreamId};
 
 use crate::machine::Abandoned;
 
-/// A group as its commit thread sees it.
+/// The interface through which a commit thread drives a group.
 pub(crate) trait Door: Send + Sync {
-    /// The group's entry at `index` is durable: apply it.
+    /// Applies the group's entry at `index`, which is now durable.
     fn committed(&self, index: u64, at: Option<Position>);
-    /// Take no more entries.
+    /// Makes the group refuse further entries.
     fn stop(&self, why: &Arc<str>);
-    /// Nothing that is in flight will be committed.
+    /// Abandons all entries in flight, because none of them will be committed.
     fn abandon(&self, why: Abandoned);
-    /// Whether the record at this index of the stream was taken in.
+    /// Returns whether the record at this index of the stream has been processed.
     fn has_applied(&self, stream: StreamId, index: u64) -> bool;
-    /// Whether a small entry is applied sooner than another thread wakes, without waiting for anything.
+    /// Returns whether applying a small entry never blocks and is faster than waking another
+    /// thread.
     fn is_brief(&self) -> bool;
 }
 
-/// Goes through the journal with each entry and says whom to tell.
+/// The tag of a journal record. It names the group and the shard to notify when the record is
+/// durable.
 #[derive(Clone)]
 pub struct Tag {
     pub(crate) door: Arc<dyn Door>,
@@ -44,11 +47,12 @@ impl fmt::Debug for Tag {
     }
 }
 
-/// Most entries, and octets of them, that the journal thread applies itself.
+/// The most entries that the journal thread applies inline.
 const APPLIED_AT_ONCE_MAX: usize = 8;
-/// See [`APPLIED_AT_ONCE_MAX`].
+/// The most bytes of entries that the journal thread applies inline.
 const APPLIED_AT_ONCE_BYTES_MAX: u64 = 64 << 10;
-/// Octets of entries after which a turn ends: publishers hear of them and go on while the rest is applied.
+/// A turn ends after this many bytes of entries, so that publishers get their confirms and can
+/// continue while the rest is applied.
 const TURN_BYTES: u64 = 32 << 10;
 
 enum Work {
@@ -86,14 +90,14 @@ impl Work {
     }
 }
 
-/// Whether it is done sooner than another thread wakes.
+/// Returns whether the work takes less time than waking another thread.
 fn is_brief(work: &[Work]) -> bool {
     work.len() <= APPLIED_AT_ONCE_MAX
         && work.iter().map(Work::bytes).sum::<u64>() <= APPLIED_AT_ONCE_BYTES_MAX
         && work.iter().all(Work::is_brief)
 }
 
-/// A queue of work and the thread that does it. Bounded by what its groups have in flight.
+/// The work queue of one commit thread. Bounded by what its groups have in flight.
 #[derive(Default)]
 struct Shard {
     queue: Mutex<Queue>,
@@ -104,21 +108,21 @@ struct Shard {
 struct Queue {
     work: Vec<Work>,
     asleep: bool,
-    /// The journal thread does work that is not in the queue; what comes in waits for it.
+    /// Whether the journal thread is doing this shard's work inline. Queued work waits for that.
     lent: bool,
     closed: bool,
 }
 
 type OnStop = Box<dyn Fn(&str) + Send + Sync>;
 
-/// Runs what is to be applied in one go, so that somebody may do something before and after it.
+/// Runs one turn, so that the caller can do something before and after it.
 pub type RunTurn = fn(work: &mut dyn FnMut());
 
-/// All commit threads of a node; the sink of its journal.
+/// All commit threads of a node. This is the sink of the node's journal.
 pub struct CommitShards {
     shards: Vec<Shard>,
     groups: RwLock<HashMap<StreamId, Weak<dyn Door>>>,
-    /// Room to sort one flush by shard, kept between flushes.
+    /// Reused buffers for sorting the records of one sync by shard.
     sorted: Mutex<Vec<Vec<Work>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     run_turn: RunTurn,
@@ -134,9 +138,9 @@ impl fmt::Debug for CommitShards {
 }
 
 impl CommitShards {
-    /// Starts the threads, at least one; all work goes through `run_turn`. `on_stop` is told, with the
-    /// reason, when the journal has failed or a machine has panicked: the groups take no more entries
-    /// and the node should end.
+    /// Starts the threads, at least one. All work runs inside `run_turn`. `on_stop` is called with
+    /// the reason when the journal fails or a state machine panics; the groups then refuse further
+    /// entries, and the node should exit.
     pub fn start(
         shards: usize,
         run_turn: RunTurn,
@@ -168,8 +172,9 @@ impl CommitShards {
         Ok(commits)
     }
 
-    /// Whether every stream is applied up to the index given with it: what `storage::Owner::applied` asks.
-    /// A stream without a group is: its records were applied when they were replayed.
+    /// Returns whether each stream is applied up to the given index, as `storage::Owner::applied`
+    /// requires. A stream without a group counts as applied, because its records were applied
+    /// during the replay.
     pub fn applied(&self, last: &[(StreamId, u64)]) -> bool {
         let groups = self.groups.read();
         last.iter().all(|(stream, index)| {
@@ -178,15 +183,15 @@ impl CommitShards {
         })
     }
 
-    /// Ends the threads after they have done what waits; what is in flight still is abandoned. Call it
-    /// after `Storage::shutdown`, never from a machine.
+    /// Stops the threads after they have finished the queued work, and abandons entries that are
+    /// still in flight. Call it after `Storage::shutdown`, and never from a state machine.
     pub fn shutdown(&self) {
         for shard in &self.shards {
             shard.queue.lock().closed = true;
             shard.wake.notify_one();
         }
         for thread in mem::take(&mut *self.threads.lock()) {
-            // A panic in a machine was reported when it happened.
+            // A panic in a state machine was reported when it happened.
             let _ = thread.join();
         }
         let why: Arc<str> = "the node is shut down".into();
@@ -196,7 +201,7 @@ impl CommitShards {
         }
     }
 
-    /// The shard of a stream; always the same one.
+    /// Returns the shard of a stream, which never changes.
     pub(crate) fn shard_of(&self, stream: StreamId) -> usize {
         stream.0 as usize % self.shards.len()
     }
@@ -220,17 +225,18 @@ impl CommitShards {
         self.survive(|| shard.run(self.run_turn));
     }
 
-    /// Answers whether the work was done to its end.
+    /// Runs `work` and stops all groups if it panics. Returns whether it completed.
     fn survive(&self, work: impl FnOnce()) -> bool {
         let worked = panic::catch_unwind(AssertUnwindSafe(work));
         if worked.is_err() {
-            // A machine that stopped in the middle of an entry must not be fed another.
+            // A state machine that stopped in the middle of an entry must not get another one.
             self.stop_groups("a state machine panicked while it applied an entry");
         }
         worked.is_ok()
     }
 
-    /// Does the work here if its shard has nothing to do and it is small; else it is the shard's.
+    /// Does the work inline if it is small and the shard is idle. Otherwise queues it for the
+    /// shard.
     fn hand_on(&self, shard: &Shard, work: &mut Vec<Work>) {
         if !is_brief(work) || !shard.lend() {
             return shard.push(work);
@@ -267,7 +273,7 @@ impl Shard {
         }
     }
 
-    /// Sleeps until there is work; false when there will be none.
+    /// Blocks until there is work. Returns false when the shard is closed and empty.
     fn take(&self, work: &mut Vec<Work>) -> bool {
         let mut queue = self.queue.lock();
         while queue.lent || queue.work.is_empty() {
@@ -282,14 +288,16 @@ impl Shard {
         true
     }
 
-    /// Keeps the thread from its work, if it has none. Answers whether it had none.
+    /// If the shard is idle, keeps its thread paused so that the caller can work inline. Returns
+    /// whether it was idle.
     fn lend(&self) -> bool {
         let mut queue = self.queue.lock();
         queue.lent = queue.asleep && queue.work.is_empty() && !queue.closed;
         queue.lent
     }
 
-    /// What was lent is done; or the machine panicked, and the thread ends as if it had done so itself.
+    /// Ends inline work. If `done` is false, a state machine panicked, and the shard's thread exits
+    /// as if the panic had been its own.
     fn take_back(&self, done: bool) {
         let mut queue = self.queue.lock();
         queue.lent = false;
@@ -304,7 +312,7 @@ impl Shard {
         }
     }
 
-    /// One lock and at most one wake-up for all of it.
+    /// Queues all the work with one lock acquisition and at most one wake-up.
     fn push(&self, work: &mut Vec<Work>) {
         let mut queue = self.queue.lock();
         queue.work.append(work);
@@ -345,7 +353,7 @@ impl FlushSink<Tag> for CommitShards {
             .filter_map(|(stream, door)| Some((*stream, door.upgrade()?)))
             .collect();
         for (stream, door) in groups {
-            // Behind what is durable already, which is applied as usual.
+            // Queued after the entries that are already durable, which are applied as usual.
             let mut work = vec![Work::Abandon {
                 door,
                 why: Abandoned::Poisoned,

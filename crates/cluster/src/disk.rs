@@ -1,6 +1,5 @@
-//! The journal as a replica group's log sees it: records in, a call for each when it is durable.
-//!
-//! Knows the journal and the commit threads; not what a record says.
+//! Implements [`LogDisk`] on the node's journal: appends the records of a Raft log, and runs a
+//! callback for each when it is durable.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,15 +14,16 @@ use crate::commit::{CommitShards, Door, Tag};
 use crate::machine::Abandoned;
 use crate::raft::{LogDisk, LogDone, control_stream};
 
-/// The way of one group's records into the journal.
+/// Writes the records of one replica group to the journal.
 pub struct JournalDisk {
     journal: Journal<Tag>,
     shard: usize,
-    /// Called in the order of appending; bounded by what openraft has in flight.
+    /// The callbacks, in append order. Bounded by what openraft has in flight.
     waiting: Mutex<VecDeque<Waiting>>,
-    /// The highest record of the group's own stream, and of its control stream, whose call was made.
+    /// For the group's own stream and its control stream, the highest index whose callback has run.
     told: [(StreamId, AtomicU64); 2],
-    /// Records whose call is still to be made although one with their index had it: they replace void entries.
+    /// The number of pending records whose index was completed before. They replace truncated
+    /// entries.
     replacing: AtomicU64,
     this: Weak<Self>,
 }
@@ -36,9 +36,10 @@ struct Waiting {
 }
 
 impl JournalDisk {
-    /// To be done for every group before the owner is attached to storage.
+    /// Registers the group's streams with the commit threads. Call it for every group before the
+    /// owner is attached to the storage.
     pub fn open(stream: StreamId, journal: Journal<Tag>, commits: &CommitShards) -> Arc<Self> {
-        // What was replayed is known.
+        // Replayed records count as completed.
         let told = [stream, control_stream(stream)]
             .map(|stream| (stream, AtomicU64::new(journal.last_index(stream))));
         let disk = Arc::new_cyclic(|this: &Weak<Self>| Self {
@@ -77,7 +78,7 @@ impl JournalDisk {
 
 impl LogDisk for JournalDisk {
     fn append(&self, stream: StreamId, index: u64, payload: Bytes, done: LogDone) {
-        // Under the lock, so that the calls wait in the order of the journal.
+        // Append under the lock, so that the callbacks are queued in journal order.
         let mut waiting = self.waiting.lock();
         let replaces = self.was_told(stream, index);
         self.replacing.fetch_add(replaces.into(), Ordering::AcqRel);
@@ -138,13 +139,13 @@ impl Door for JournalDisk {
         }
     }
 
-    /// The call only passes the news on.
+    /// The callback only passes on a notification.
     fn is_brief(&self) -> bool {
         true
     }
 
-    /// Whether the log knows where the record lies. Whether the machine has applied its entry is to be asked
-    /// of the group (`RaftGroup::has_applied`).
+    /// Returns whether the log has been given the record's position. `RaftGroup::has_applied` says
+    /// whether the state machine has applied the entry.
     fn has_applied(&self, stream: StreamId, index: u64) -> bool {
         self.was_told(stream, index) && self.replacing.load(Ordering::Acquire) == 0
     }

@@ -1,8 +1,8 @@
-//! The door to a replica group, the same whether it has one member or five.
+//! The interface of a replica group, which is the same for any number of members.
 //!
-//! Knows batches and indexes. What runs the consensus stays behind it: the group of one here, openraft
-//! for more (its log store appends to our journal and completes its callback from the journal's
-//! flush; its state machine calls `StateMachine::apply`).
+//! `SoloGroup` implements it for a standalone node, and `RaftGroup` with openraft. In the latter,
+//! the log store appends to the journal and completes openraft's callback after the sync, and
+//! openraft's state machine calls `StateMachine::apply`.
 
 use std::sync::{Arc, Weak};
 
@@ -13,30 +13,30 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
-/// One entry to be: the commands of a batch and what their proposer wants back.
+/// A batch of commands that is proposed as one entry, with the proposer's contexts.
 #[derive(Debug)]
 pub struct Batch<C> {
     /// The commands.
     pub payload: Bytes,
-    /// One per command that has something to be told, in order.
+    /// One context for each command whose result is awaited, in order.
     pub contexts: Vec<C>,
-    /// Whether any command must survive a restart. If not, the batch keeps its place in the order of
-    /// entries and touches no disk.
+    /// Whether any command must survive a restart. If not, the batch keeps its position among the
+    /// entries but need not be written to disk.
     pub logged: bool,
 }
 
-/// Why a batch is not proposed. It comes back whole.
+/// Why a batch was not proposed. Every variant returns the batch.
 #[derive(Debug, Error)]
 pub enum ProposeError<C> {
-    /// Somebody else leads, or nobody at the moment.
+    /// Another node is the leader, or there is none.
     #[error("this node is not the leader of the replica group (leader: {leader:?})")]
     NotLeader {
-        /// The node to ask, when known.
+        /// The leader, if it is known.
         leader: Option<NodeId>,
         /// The batch.
         batch: Batch<C>,
     },
-    /// Larger than a journal record may be.
+    /// The batch exceeds the maximum size of a journal record.
     #[error("a batch of {bytes} bytes exceeds the maximum of {bytes_max}")]
     TooLarge {
         /// Bytes of the payload.
@@ -57,7 +57,7 @@ pub enum ProposeError<C> {
 }
 
 impl<C> ProposeError<C> {
-    /// The batch that was refused.
+    /// Returns the batch that was refused.
     pub fn into_batch(self) -> Batch<C> {
         match self {
             Self::NotLeader { batch, .. }
@@ -67,28 +67,27 @@ impl<C> ProposeError<C> {
     }
 }
 
-/// What this node is in the group.
+/// The role of this node in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Proposes and applies.
+    /// Proposes and applies entries.
     Leader,
     /// Applies what the leader committed.
     Follower,
-    /// Nobody leads that this node knows of.
+    /// This node knows of no leader.
     Leaderless,
 }
 
-/// A look at the group.
+/// The state of a group, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// This node's part.
+    /// This node's role.
     pub role: Role,
-    /// Who leads, when known.
+    /// The leader, if it is known.
     pub leader: Option<NodeId>,
-    /// The term in which that is so; 0 where nobody ever has to be elected.
+    /// The current term; 0 in a group without elections.
     pub term: u64,
-    /// Whether this node takes part in elections; one that lost its disk does not before it has
-    /// caught up.
+    /// Whether this node votes. A node that lost its disk does not until it has caught up.
     pub votes: bool,
     /// All members.
     pub members: Vec<NodeId>,
@@ -98,7 +97,7 @@ pub struct GroupStatus {
     pub applied_index: u64,
 }
 
-/// A change of the members, one at a time.
+/// A membership change. Only one can be in progress at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberChange {
     /// Adds a member; it counts for the majority once it has caught up.
@@ -107,13 +106,13 @@ pub enum MemberChange {
     Remove(NodeId),
 }
 
-/// Why the members or the leader stay as they are.
+/// Why a membership change or a leadership transfer was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum MemberError {
-    /// Already in.
+    /// The node is already a member.
     #[error("node {0:?} is already a member")]
     AlreadyMember(NodeId),
-    /// Not in, so it can neither leave nor lead.
+    /// The node is not a member, so it can neither be removed nor become the leader.
     #[error("node {0:?} is not a member")]
     NotAMember(NodeId),
     /// A group without members would lose its state.
@@ -124,32 +123,34 @@ pub enum MemberError {
     NotReplicated(NodeId),
 }
 
-/// Told after each applied entry, on the commit thread, without any lock held.
+/// Is notified after each applied entry, on the thread that applied it and without any lock held.
 pub trait AppliedObserver: Send + Sync {
-    /// The entry at `index` is applied (or abandoned): it is in flight no longer.
+    /// The entry at `index` was applied or abandoned, so it is no longer in flight.
     fn applied(&self, index: u64);
 }
 
-/// A replica group as its proposers see it. Calls return at once; outcomes arrive at the machine, and
-/// changes of members and leader show in `status`.
+/// A replica group, as its proposers use it. All calls return at once. The results of proposals go
+/// to the state machine, and changes of membership and leader appear in `status`.
 pub trait ReplicaGroup<C>: Send + Sync {
-    /// Puts the batch at the next index of the log. Batches are applied in the order of these calls.
+    /// Proposes the batch as the next entry of the log. Batches are applied in the order of these
+    /// calls.
     fn propose(&self, batch: Batch<C>) -> Result<u64, ProposeError<C>>;
-    /// Entries proposed here and not applied yet.
+    /// Returns the number of entries that were proposed here and are not applied yet.
     fn in_flight(&self) -> usize;
-    /// Whether the node's journal keeps up; when not, publishers should be held.
+    /// Returns whether the node's journal is keeping up. If not, publishers should be blocked.
     fn has_room(&self) -> bool;
-    /// A look at the group.
+    /// Returns the state of the group.
     fn status(&self) -> GroupStatus;
     /// Index of the last entry that this node knows to be committed. The default suits groups that
     /// apply an entry in the step that commits it.
     fn commit_index(&self) -> u64 {
         self.status().applied_index
     }
-    /// Starts a change of the members.
+    /// Starts a membership change.
     fn change_members(&self, change: MemberChange) -> Result<(), MemberError>;
-    /// Asks another member to lead; success at once if it does already.
+    /// Starts a leadership transfer to a member. Succeeds at once if that member is already the
+    /// leader.
     fn transfer_leader(&self, to: NodeId) -> Result<(), MemberError>;
-    /// Registers who is told after each applied entry; one observer, the last one wins.
+    /// Sets the observer that is notified after each applied entry, replacing any earlier one.
     fn observe(&self, observer: Weak<dyn AppliedObserver>);
 }

@@ -1,7 +1,18 @@
-//! Replicates deterministic machines: a narrow trait for replica groups, the group of one, groups of
-//! several members on openraft, and the links between their nodes.
+//! Replication of deterministic state machines.
 //!
-//! Knows logs, indexes and commands as bytes, and `storage`. Must not know AMQP, queues or exchanges.
+//! A *replica group* orders *batches* of commands in a log and applies them to a [`StateMachine`]
+//! on each of its *members*. One batch is one log *entry*. A *context* is a value that the proposer
+//! attaches to a command and gets back when the command is applied, for example to send a confirm.
+//!
+//! - [`Staging`] collects commands into batches and proposes them to a [`ReplicaGroup`].
+//! - [`SoloGroup`] is the group of a standalone node: an entry is committed once the journal has
+//!   synced it.
+//! - [`RaftGroup`] is a group that is replicated with openraft. It writes its log through
+//!   [`JournalDisk`].
+//! - [`CommitShards`] runs the threads that process records once they are durable.
+//! - [`Links`] carries frames between nodes over a [`Transport`], such as [`TcpTransport`].
+//!
+//! Commands are opaque bytes here. This crate must not depend on AMQP, queues or exchanges.
 
 mod commit;
 mod disk;

@@ -1,7 +1,11 @@
-//! Talking to the other nodes: frames for all groups, calls with answers, messages of the broker.
+//! Communication between nodes.
 //!
-//! Knows nodes, groups as stream numbers, and bytes. How frames travel is a [`Transport`]'s business:
-//! TCP in the broker, a modelled network in the simulator.
+//! A *link* is the connection to one other node. It carries *frames* for all replica groups and for
+//! the broker. A *call* is a frame that expects a reply with the same id. A *message* is a one-way
+//! frame for the other node's [`Service`], which is the broker.
+//!
+//! [`Links`] dispatches incoming frames and matches replies to calls. A [`Transport`] moves the
+//! bytes: TCP in the broker, and a simulated network in the simulator.
 
 mod call_ids;
 mod error;
@@ -37,74 +41,76 @@ pub use self::security::{LinkSecurity, LinkStream, Securing};
 pub use self::tcp::{TcpOptions, TcpTransport};
 use crate::group::NodeId;
 
-/// Calls to other nodes that have no answer yet. Each group has a few for each member.
+/// The most calls that await a reply. Each group has a few per member.
 const CALLS_MAX: usize = 100_000;
 /// The longest address with which a node may ask to join. A DNS name has at most 253 bytes.
 const ADDRESS_BYTES_MAX: usize = 1_024;
 
-/// Carries frames. Frames to one node arrive in order or not at all, unless the transport says
-/// otherwise; none arrives twice.
+/// Carries frames between nodes. Frames to one node arrive in order or not at all, unless the
+/// implementation says otherwise. No frame arrives twice.
 pub trait Transport: Send + Sync {
-    /// Takes a frame; false when the node cannot be reached or too much waits for it.
+    /// Queues a frame. Returns false if the node is unreachable or too much is queued for it.
     fn send(&self, to: NodeId, frame: Bytes) -> bool;
-    /// Whether frames to the node have a chance at the moment.
+    /// Returns whether the link to the node is currently up.
     fn is_up(&self, to: NodeId) -> bool;
-    /// Whether the program at the other end has the skill; false as long as it was never reached.
+    /// Returns whether the node's release has the capability; false until the node has been
+    /// reached.
     fn has(&self, to: NodeId, skill: Skill) -> bool {
         let _ = (to, skill);
         true
     }
-    /// The other nodes that there are.
+    /// Returns the other nodes.
     fn nodes(&self) -> Vec<NodeId> {
         Vec::new()
     }
-    /// Bytes that wait for the node.
+    /// Returns the bytes that are queued for the node.
     fn waiting_bytes(&self, to: NodeId) -> usize {
         let _ = to;
         0
     }
 }
 
-/// What the broker hears from other nodes.
+/// The broker's handler for messages and link events.
 pub trait Service: Send + Sync {
-    /// A message. The next one of this node waits until this returns.
+    /// Handles a message. The next message from the same node waits until this returns.
     fn message(&self, from: NodeId, message: Bytes);
-    /// The node can be reached.
+    /// Called when the link to the node comes up.
     fn up(&self, node: NodeId);
-    /// The link to the node broke: messages may be lost in both directions.
+    /// Called when the link to the node breaks. Messages may have been lost in both directions.
     fn down(&self, node: NodeId);
-    /// Much waited for a link, and is written.
+    /// Called after a large backlog of a link has been written.
     fn drained(&self) {}
-    /// Whether the cluster knows the node. What strangers say is not listened to.
+    /// Returns whether the node belongs to the cluster. All frames of other nodes are ignored,
+    /// except for requests to join.
     fn knows(&self, node: NodeId) -> Acquaintance {
         let _ = node;
         Acquaintance::Member
     }
-    /// A node asks to be let in; it is reached at this address.
+    /// Called when a node asks to join the cluster. It can be reached at `address`.
     fn join(&self, node: NodeId, address: &str) {
         let _ = (node, address);
     }
 }
 
-/// What the cluster makes of a node.
+/// Whether another node belongs to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acquaintance {
-    /// One of its nodes.
+    /// It is a node of the cluster.
     Member,
-    /// Never heard of.
+    /// It has never joined.
     Stranger,
-    /// It was a node of the cluster.
+    /// It was removed from the cluster.
     Forgotten,
 }
 
-/// A replica group as the links see it.
+/// Receives the frames and link events for one replica group.
 pub(crate) trait Inbound: Send + Sync {
     fn receive(&self, from: NodeId, frame: Frame);
-    /// What the node was asked before has no answer any more.
+    /// Called when earlier calls to the node can no longer be expected to get a reply.
     fn down(&self, node: NodeId);
 }
 
-/// This node's end of all links.
+/// This node's links to all other nodes.
 pub struct Links {
     node: NodeId,
     transport: OnceLock<Arc<dyn Transport>>,
@@ -125,13 +131,14 @@ impl fmt::Debug for Links {
     }
 }
 
-/// The other node did not answer.
+/// The other node did not reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("node {} cannot be reached", .0.0)]
 pub struct Unreachable(pub NodeId);
 
 impl Links {
-    /// Must be called within a tokio runtime, which carries out what arrives.
+    /// Creates the links of `node`. Must be called within a Tokio runtime, which then handles
+    /// incoming frames.
     pub fn new(node: NodeId) -> Arc<Self> {
         Arc::new(Self {
             node,
@@ -146,26 +153,26 @@ impl Links {
         })
     }
 
-    /// When whoever looks so often looks next. All groups look at the same moments, so that an idle node
-    /// sleeps in between.
+    /// Returns the next tick of a timer with this period. The ticks of all groups are aligned, so
+    /// that an idle node can sleep between them.
     pub(crate) fn next_look(&self, every: Duration) -> Instant {
         let looks = self.began.elapsed().as_nanos() / every.as_nanos().max(1) + 1;
         self.began + every * u32::try_from(looks).unwrap_or(u32::MAX)
     }
 
-    /// Connects the transport, once.
+    /// Sets the transport. Call once.
     pub fn connect(&self, transport: Arc<dyn Transport>) {
         let connected = self.transport.set(transport);
         debug_assert!(connected.is_ok(), "links are connected once");
     }
 
-    /// Who gets messages, once.
+    /// Sets the service that receives messages. Call once.
     pub fn serve(&self, service: Weak<dyn Service>) {
         let set = self.service.set(service);
         debug_assert!(set.is_ok(), "links serve one broker");
     }
 
-    /// This node.
+    /// Returns the id of this node.
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -175,23 +182,23 @@ impl Links {
         transport.map_or_else(Vec::new, |transport| transport.nodes())
     }
 
-    /// Whether frames to the node have a chance at the moment.
+    /// Returns whether the link to the node is currently up.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.transport.get().is_some_and(|to| to.is_up(node))
     }
 
-    /// Bytes that wait for the node.
+    /// Returns the bytes that are queued for the node.
     pub fn waiting_bytes(&self, node: NodeId) -> usize {
         let transport = self.transport.get();
         transport.map_or(0, |transport| transport.waiting_bytes(node))
     }
 
-    /// Sends a message to the service of another node; false when it cannot leave.
+    /// Sends a message to the service of another node. Returns false if it cannot be queued.
     pub fn message(&self, to: NodeId, message: &[u8]) -> bool {
         self.send(to, Kind::Message, StreamId(0), 0, message)
     }
 
-    /// A frame has arrived.
+    /// Dispatches a frame that the transport has received.
     pub fn receive(&self, from: NodeId, bytes: Bytes) {
         let frame = match Frame::parse(bytes) {
             Some(frame) => frame,
@@ -203,7 +210,7 @@ impl Links {
         match frame.kind {
             Kind::Reply => {
                 if let Some(call) = self.calls.lock().remove(&frame.number) {
-                    // Whoever called may have given up.
+                    // The caller may have stopped waiting.
                     let _ = call.send(frame.body);
                 }
             }
@@ -222,13 +229,13 @@ impl Links {
         }
     }
 
-    /// What the cluster makes of the node at the other end.
+    /// Returns whether the node belongs to the cluster.
     pub(crate) fn knows(&self, node: NodeId) -> Acquaintance {
         let service = self.service.get().and_then(Weak::upgrade);
         service.map_or(Acquaintance::Member, |service| service.knows(node))
     }
 
-    /// A frame of a node that is none of the cluster: it may ask to be let in, no more.
+    /// Handles a frame from a node outside the cluster. Only a request to join is accepted.
     pub(crate) fn receive_from_stranger(&self, from: NodeId, bytes: Bytes) {
         if let Some(frame) = Frame::parse(bytes).filter(|frame| frame.kind == Kind::Join) {
             self.heard_join(from, &frame.body);
@@ -249,22 +256,22 @@ impl Links {
         }
     }
 
-    /// Whether the program of the node has the skill.
+    /// Returns whether the node's release has the capability.
     pub fn has(&self, node: NodeId, skill: Skill) -> bool {
         let transport = self.transport.get();
         transport.is_some_and(|transport| transport.has(node, skill))
     }
 
-    /// Asks every node that can be reached to let this one in.
+    /// Sends a request to join the cluster to every reachable node.
     pub fn ask_to_join(&self, address: &str) {
         let others = self.other_nodes().into_iter();
         for node in others.filter(|node| self.has(*node, Skill::Joining)) {
-            // One that is away is asked the next time.
+            // An unreachable node gets the next request.
             let _ = self.send(node, Kind::Join, StreamId(0), 0, address.as_bytes());
         }
     }
 
-    /// The link to a node is there.
+    /// Reports that the link to a node has come up.
     pub fn went_up(&self, node: NodeId) {
         if let Some(service) = self.service.get().and_then(Weak::upgrade) {
             service.up(node);
@@ -278,7 +285,7 @@ impl Links {
         }
     }
 
-    /// The link to a node broke.
+    /// Reports that the link to a node has broken.
     pub fn went_down(&self, node: NodeId) {
         self.expect_no_answers(node);
         if let Some(service) = self.service.get().and_then(Weak::upgrade) {
@@ -286,8 +293,8 @@ impl Links {
         }
     }
 
-    /// The other end has hung up on its way to this node: what it said last may be lost, and what
-    /// this node keeps for it is void.
+    /// Reports that the incoming stream from a node has ended. Its last frames may be lost, and the
+    /// state that this node keeps for it is invalid.
     pub(crate) fn incoming_ended(&self, node: NodeId) {
         self.went_down(node);
         if self.is_up(node) {
@@ -295,13 +302,14 @@ impl Links {
         }
     }
 
-    /// The other end speaks from here on. What it answered before, while this node reached it and it did
-    /// not reach this one, is lost. What it says to the service first tells that one the same.
+    /// Reports that a new incoming stream from a node has begun. Replies that it sent while only
+    /// the outgoing link was up are lost. The service learns the same from the node's first
+    /// message.
     pub(crate) fn incoming_began(&self, node: NodeId) {
         self.expect_no_answers(node);
     }
 
-    /// How often frames may have been lost with a link.
+    /// Counts the link events in which frames may have been lost.
     pub(crate) fn breaks(&self) -> u64 {
         self.breaks.load(Ordering::Relaxed)
     }
@@ -338,12 +346,12 @@ impl Links {
         transport.is_some_and(|transport| transport.send(to, frame))
     }
 
-    /// A number that no call of this node has or had.
+    /// Returns an id that no other call of this node has used.
     pub(crate) fn number(&self) -> u64 {
         self.numbers.draw()
     }
 
-    /// Sends a frame and waits for the reply, for ever: the caller sets the limit.
+    /// Sends a frame and waits for the reply. There is no timeout; the caller must apply one.
     pub(crate) async fn call(
         self: &Arc<Self>,
         to: NodeId,
@@ -358,7 +366,8 @@ impl Links {
         answer.await.map_err(|_| Unreachable(to))
     }
 
-    /// A call whose frames the caller sends itself.
+    /// Registers a call whose frames the caller sends itself. Returns its id and the receiver of
+    /// the reply.
     pub(crate) fn expect(
         self: &Arc<Self>,
         to: NodeId,
@@ -374,7 +383,7 @@ impl Links {
     }
 }
 
-/// The number of a call; it is forgotten when this is dropped.
+/// The id of a registered call. Dropping it unregisters the call.
 pub(crate) struct Call(pub(crate) u64, Arc<Links>);
 
 impl Drop for Call {

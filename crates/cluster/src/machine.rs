@@ -1,117 +1,128 @@
-//! The machine that is replicated: entries in, state out, the same on every member.
-//!
-//! Only the contract; the commands inside an entry are the machine's own language.
+//! The traits of a replicated state machine. The encoding of the commands in an entry is up to the
+//! implementation.
 
 use std::io;
 
 use bytes::Bytes;
 use storage::Position;
 
-/// An entry that will stay in the log for ever: the same bytes at the same index on every member.
+/// A committed entry. Every member has the same bytes at its index, and that never changes.
 #[derive(Debug, Clone)]
 pub struct CommittedEntry {
     /// Its index; strictly increasing, with gaps after a restart.
     pub index: u64,
     /// One batch of commands, as it was proposed.
     pub payload: Bytes,
-    /// Where the payload lies in this node's journal; `None` when no command of the batch was logged.
+    /// The position of the payload in this node's journal; `None` if no command of the batch was
+    /// logged.
     pub at: Option<Position>,
-    /// Whether this node leads the group and proposed the entry, or took it from another node. A
-    /// machine that follows only keeps what the leader's machine decided.
+    /// Whether this node is the leader and appended the entry, for itself or for another node. A
+    /// follower's state machine only records what the leader's decided.
     pub leading: bool,
-    /// Whether another node proposed the entry to this one. What it says of earlier entries was then
-    /// decided by a former leader, and this one has not heard of it.
+    /// Whether another node forwarded the entry to this one. If it refers to earlier entries, a
+    /// former leader made that decision, and this leader does not know of it yet.
     pub from_elsewhere: bool,
 }
 
-/// Why contexts come back without their entry.
+/// Why a batch's contexts are returned without the batch being applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Abandoned {
-    /// The journal failed; the node stops. Whether the entry survives is known after a restart.
+    /// The journal failed and the node is stopping. Only a restart shows whether the entry
+    /// survived.
     Poisoned,
-    /// Another member leads and its log won; whether the entry survives is not known here.
+    /// Another member became the leader. This node does not know whether the entry was committed.
     LeadershipLost,
     /// The group is being closed on this node.
     Closed,
 }
 
-/// A deterministic machine: same entries in the same order, same state.
+/// A deterministic state machine: the same entries in the same order give the same state.
 ///
-/// `apply` may read no clock and no randomness: what depends on them travels in the entry. Everything
-/// that only the proposing node does (confirms, say) hangs on the contexts.
+/// `apply` must not read a clock or use randomness; values that depend on them are part of the
+/// entry. Whatever only the proposing node does, such as sending confirms, is driven by the
+/// contexts.
 pub trait StateMachine: Send + Sync + 'static {
-    /// What the proposer wants back with each command; never leaves its node.
+    /// A value that the proposer attaches to a command and gets back. It never leaves its node.
     type Context: Send + 'static;
 
-    /// In log order, once per committed entry, on every member, never two at a time for one machine.
-    /// `contexts` are those given with the commands of this batch, in order, on the node that
-    /// proposed it, and empty elsewhere. Called without any lock held on a commit thread, or, if
-    /// `is_brief`, on that of the journal; it may stage and propose, but not wait for its own group.
+    /// Applies a committed entry. It is called on every member, once per entry, in log order and
+    /// never concurrently. On the proposing node `contexts` holds the contexts of the batch's
+    /// commands, in order; elsewhere it is empty.
     ///
-    /// The answer goes to the node that the leader took the batch from, if it was another one
-    /// (`answered`); otherwise it is dropped.
+    /// It is called without any lock held, on a commit thread or, if `can_apply_inline`, on the
+    /// journal thread. It may stage and propose, but must not wait for its own group.
+    ///
+    /// If another node forwarded the batch, the result is sent to that node's `committed_remotely`.
+    /// Otherwise it is dropped.
     fn apply(&self, entry: CommittedEntry, contexts: Vec<Self::Context>) -> Bytes;
 
-    /// Whether an entry of a few kilobytes is applied sooner than a thread wakes, and without waiting for
-    /// anything: nothing is written meanwhile.
+    /// Returns whether applying an entry of a few kilobytes never blocks and is faster than waking
+    /// a thread. If so, the journal thread may apply it, and writes nothing meanwhile.
     fn is_brief(&self) -> bool {
         false
     }
 
-    /// A batch that was proposed here and will not be applied with its contexts.
+    /// Returns a batch that was proposed here and will not be applied with its contexts.
     fn abandon(&self, payload: Bytes, contexts: Vec<Self::Context>, why: Abandoned);
 
-    /// A batch that was proposed here and committed by another leader: what that leader's machine
-    /// answered. It may come before or after the entry is applied here.
+    /// Reports that a batch which was proposed here was committed by a leader on another node.
+    /// `answer` is the result of that leader's `apply`. The call may come before or after the entry
+    /// is applied here.
     fn answered(&self, payload: Bytes, contexts: Vec<Self::Context>, answer: Bytes) {
         let _ = (payload, contexts, answer);
     }
 
-    /// Whether it has taken in all that was applied to it. Until then it does not begin to lead; that is asked again with
-    /// each entry, and five times a second.
+    /// Returns whether all applied entries have taken effect. The state machine does not become the
+    /// leader until then. It is asked again with each entry, and five times a second.
     fn is_complete(&self) -> bool {
         true
     }
 
-    /// This node leads from here on, and everything before its time is applied. A group of one is
-    /// never told: it always leads.
+    /// Called when this node becomes the leader and all entries of earlier terms are applied. Never
+    /// called in a `SoloGroup`, which always leads.
     fn lead(&self) {}
 
-    /// This node leads no more; what it did beyond the log is void.
+    /// Called when this node stops being the leader. Its decisions that are not in the log are
+    /// invalid.
     fn follow(&self) {}
 
-    /// The group has ended on this node by a fault. Only a new start brings it back.
+    /// Called when the group has stopped on this node because of an error. Only a restart brings it
+    /// back.
     fn fail(&self, _why: &str) {}
 
-    /// Whether it lacks news from elsewhere that entries should be applied by. A follower waits a little for them.
+    /// Returns whether state from outside this log, which applying entries depends on, is out of
+    /// date. A follower then delays applying for a limited time.
     fn awaits_news(&self) -> bool {
         false
     }
 }
 
-/// Room that is written once, read once, and given back when it is dropped.
+/// Temporary storage that is written once, read once, and freed when it is dropped.
 pub trait Scratch: io::Read + io::Write + io::Seek + Send + Sync {}
 
 impl<T: io::Read + io::Write + io::Seek + Send + Sync> Scratch for T {}
 
-/// A machine that can be copied to a member whose log is too far behind. Replicated groups ask for it;
-/// a group of one restores itself from the checkpoints and segments of `storage`.
+/// A state machine that can be copied to a member whose log is too far behind. Only `RaftGroup`
+/// requires this; a `SoloGroup` is restored from the checkpoints and segments of `storage`.
 pub trait SnapshotMachine: StateMachine {
-    /// What went wrong with a chunk.
+    /// The error of taking or installing a snapshot.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// The state after the last applied entry, in chunks of about a mebibyte, and that entry's index.
-    /// `chunk` answers false when the receiver is gone. Runs beside `apply`: the machine takes
-    /// its locks in slices and writes what holds at the index that it answers.
+    /// Passes the state after the last applied entry to `chunk`, in pieces of about 1 MiB, and
+    /// returns that entry's index. `chunk` returns false when the receiver is gone.
+    ///
+    /// It runs concurrently with `apply`. The implementation holds its locks only for one slice at
+    /// a time, and writes a state that is valid at the returned index.
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, Self::Error>;
 
-    /// Where a snapshot is kept while it arrives. Memory will do for a small machine only.
+    /// Creates the storage for an incoming snapshot. The default, in memory, suits only a small
+    /// state.
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
         Ok(Box::new(io::Cursor::new(Vec::new())))
     }
 
-    /// Replaces the state by that of a snapshot as of `index`. One that is cut short by a fault or a crash
-    /// leaves a state to which the log can still be applied.
+    /// Replaces the state with a snapshot as of `index`. If an error or a crash interrupts it, it
+    /// must leave a state to which the log can still be applied.
     fn install(
         &self,
         index: u64,

@@ -1,7 +1,20 @@
-//! Replica groups of several members: openraft behind the door of `group`.
+//! Replica groups with several members: [`RaftGroup`] implements `ReplicaGroup` with openraft. No
+//! openraft type is visible outside this module.
 //!
-//! Knows openraft, the log on our journal and the links to other members; not what a batch means.
-//! Nothing of openraft is seen outside of this module.
+//! | Modules | Subject |
+//! |---|---|
+//! | `group`, `shared`, `tasks` | The handle, the shared state and the background tasks |
+//! | `log`, `control`, `replay` | The log in memory and in the journal, and its recovery |
+//! | `adapter` | Applying entries, and telling the state machine its role |
+//! | `forwarding`, `pending`, `former_leaders` | Getting batches to the leader in order |
+//! | `network`, `inflight_append`, `inbound`, `snapshot_receive` | Sending and receiving Raft messages |
+//! | `election`, `followers`, `transfer` | Pre-vote, the leader lease and leadership transfer |
+//! | `bootstrap`, `membership`, `non_member` | Members with an empty log, and changes of membership |
+//! | `validation`, `divergence` | Protection against invalid messages and diverged histories |
+//! | `force_new_cluster`, `conversion` | Making one node the only member |
+//!
+//! openraft numbers entries from 0. State machines and the journal number them from 1, which is
+//! called the *machine index*.
 
 mod adapter;
 mod bootstrap;

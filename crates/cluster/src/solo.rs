@@ -1,7 +1,8 @@
-//! The group of one: an entry is committed when this node's journal has it.
+//! The replica group of a standalone node: an entry is committed once the local journal has synced
+//! it.
 //!
-//! Knows one stream of the journal and one machine. Everything a replicated group does is done here too,
-//! but for talking to others: the same order, the same batches, the same refusals.
+//! It uses one stream of the journal. Ordering, batching and errors are the same as in a replicated
+//! group, so the layers above need only one code path.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -33,7 +34,7 @@ pub struct SoloGroup<M: StateMachine> {
     this: Weak<Self>,
 }
 
-/// The end of the log: entries that are not applied yet. Bounded by the proposer (see `Staging`).
+/// The entries that are not applied yet. Bounded by the proposer (see `Staging`).
 struct Log<C> {
     last_index: u64,
     entries: VecDeque<Entry<C>>,
@@ -55,8 +56,8 @@ impl<M: StateMachine> fmt::Debug for SoloGroup<M> {
 }
 
 impl<M: StateMachine> SoloGroup<M> {
-    /// Continues the stream after its last index. The machine must have been brought there from
-    /// checkpoints and replay. To be done before the owner is attached to storage.
+    /// Continues the stream after its last index. The state machine must already be restored up to
+    /// there from checkpoints and the replay. Call it before the owner is attached to the storage.
     pub fn open(
         node: NodeId,
         stream: StreamId,
@@ -87,7 +88,7 @@ impl<M: StateMachine> SoloGroup<M> {
         group
     }
 
-    /// The machine of the group.
+    /// Returns the group's state machine.
     pub fn machine(&self) -> &Arc<M> {
         &self.machine
     }
@@ -125,7 +126,7 @@ impl<M: StateMachine> ReplicaGroup<M::Context> for SoloGroup<M> {
             return Err(ProposeError::Stopped { why, batch });
         }
         let index = log.last_index + 1;
-        // Under the lock, so that the journal sees the entries in the order of their indexes.
+        // Append under the lock, so that the journal gets the entries in index order.
         if let Err(error) = self.append(index, &batch) {
             return Err(refusal(error, batch));
         }
@@ -189,13 +190,13 @@ impl<M: StateMachine> Door for SoloGroup<M> {
             tracing::error!(stream = %self.stream, index, "the journal committed an entry that was not pending");
             return;
         };
-        // The journal reports in the order of appending, and appends follow the indexes.
+        // The journal reports in append order, which is index order.
         assert_eq!(
             entry.index, index,
             "entries of stream {} out of order",
             self.stream
         );
-        // Nobody else proposes to a group of one.
+        // The result is only for forwarded batches, which this group never has.
         let _ = self.machine.apply(
             CommittedEntry {
                 index,

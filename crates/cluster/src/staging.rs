@@ -1,8 +1,8 @@
-//! Commands on their way into entries: at once while the group is idle, in ever larger batches while it
-//! is busy.
+//! Collects commands into batches and decides when to propose them.
 //!
-//! Knows when to propose; not what the commands say nor how the group commits them. The bytes of a command
-//! are copied once, into the buffer that becomes the entry.
+//! While the group is idle, a command is proposed at once. The more entries are in flight, the
+//! larger a batch must be before it is proposed, so batches grow with the load without a timer. The
+//! bytes of a command are copied once, into the buffer that becomes the entry.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -13,31 +13,32 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::group::{AppliedObserver, Batch, ReplicaGroup};
 
-/// A batch of this many bytes is proposed even while others are in flight.
+/// A batch is full at this many bytes, and is then proposed even while others are in flight.
 pub const BATCH_BYTES: usize = 256 * 1024;
-/// A batch of this many commands is proposed even while others are in flight.
+/// A batch is full at this many commands, and is then proposed even while others are in flight.
 pub const BATCH_COMMANDS: usize = 1024;
-/// Below this many entries in flight a batch is proposed however small it is. One would leave the
+/// With fewer entries in flight, a batch of any size is proposed. A limit of one would leave the
 /// journal idle between a sync and the next proposal.
 pub const IN_FLIGHT_EAGER: usize = 4;
-/// A batch of this many bytes gains less by growing than the copies cost that it takes.
+/// A batch of this size is large: growing it further would cost more in copying than it saves.
 pub const BATCH_LARGE_BYTES: usize = 32 * 1024;
-/// So many bytes of commands are worth an entry of their own, however busy the group is.
+/// Commands of this total size get an entry of their own, however busy the group is.
 const BATCH_ALONE_BYTES: usize = BATCH_BYTES / 4;
-/// Below this many entries in flight a large batch is proposed.
+/// With fewer entries in flight, a large batch is proposed.
 pub const IN_FLIGHT_LARGE: usize = 16;
-/// Full batches are proposed up to this many entries in flight; more wait here and say so by `has_room`.
+/// With fewer entries in flight, a full batch is proposed. Otherwise it waits, and `has_capacity`
+/// returns false.
 pub const IN_FLIGHT_FULL_MAX: usize = 64;
 
-/// Room for a batch after a small one, so that its first commands cause no growth.
+/// The minimum capacity of a new batch, so that its first commands cause no reallocation.
 const BUFFER_BYTES_MIN: usize = 512;
 
 type Refused<C> = Box<dyn Fn(Batch<C>, &str) + Send + Sync>;
 
-/// The place where the commands of one group gather.
+/// Collects the commands for one group into batches.
 ///
-/// What waits here is bounded by the callers, who look at `has_room` before they take more work on:
-/// then it is one batch and what was under way in each of them.
+/// Callers bound what is buffered here: they check `has_capacity` before they accept more work. The
+/// buffer then holds at most one batch plus the work that each caller had already begun.
 pub struct Staging<C: Send + 'static> {
     group: Arc<dyn ReplicaGroup<C>>,
     refused: Refused<C>,
@@ -45,18 +46,18 @@ pub struct Staging<C: Send + 'static> {
 }
 
 struct State<C> {
-    /// The batch that grows.
+    /// The payload of the current batch.
     buffer: Vec<u8>,
     contexts: Vec<C>,
     commands: usize,
     logged: bool,
-    /// Full batches that the group could not take yet.
+    /// Full batches that wait until fewer entries are in flight.
     full: VecDeque<Batch<C>>,
     /// Batches that the group refused, for the callback.
     refused: Vec<(Batch<C>, String)>,
 }
 
-/// Staging while it is held for several commands. When it is dropped they are proposed, if that may be.
+/// Holds the staging lock for several commands. Dropping it proposes the batches that are due.
 pub struct Staged<'a, C: Send + 'static> {
     staging: &'a Staging<C>,
     /// Taken when dropped.
@@ -78,8 +79,8 @@ impl<C: Send + 'static> fmt::Debug for Staged<'_, C> {
 }
 
 impl<C: Send + 'static> Staging<C> {
-    /// Staging for a group, whose observer it becomes. `refused` gets the batches that the group does
-    /// not take, with the reason; it is called without any lock held.
+    /// Creates the staging for a group and registers it as the group's observer. `refused` receives
+    /// the batches that the group refuses, with the reason. It is called without any lock held.
     pub fn new(
         group: Arc<dyn ReplicaGroup<C>>,
         refused: impl Fn(Batch<C>, &str) + Send + Sync + 'static,
@@ -102,13 +103,15 @@ impl<C: Send + 'static> Staging<C> {
         staging
     }
 
-    /// Stages one command: `build` appends it to the batch. `logged` says whether it must survive a
-    /// restart; a batch without any such command touches no disk, one with any is written whole.
+    /// Stages one command, which `build` appends to the batch. `logged` says whether the command
+    /// must survive a restart. A batch with any such command is written whole; one without need not
+    /// be written at all.
     pub fn stage(&self, logged: bool, context: Option<C>, build: impl FnOnce(&mut Vec<u8>)) {
         self.begin().command(logged, context, build);
     }
 
-    /// Holds staging for several commands under one lock. Not across an await, and briefly.
+    /// Locks the staging for several commands. Hold the guard only briefly, and never across an
+    /// await.
     pub fn begin(&self) -> Staged<'_, C> {
         Staged {
             staging: self,
@@ -116,18 +119,18 @@ impl<C: Send + 'static> Staging<C> {
         }
     }
 
-    /// Whether the group and its journal keep up; when not, publishers should be held. Commands that
-    /// make room (settles) may be staged all the same.
+    /// Returns whether the group and its journal are keeping up. If not, publishers should be
+    /// blocked. Commands that free capacity, such as settlements, may be staged anyway.
     pub fn has_room(&self) -> bool {
         self.group.has_room() && self.state.lock().full.is_empty()
     }
 
-    /// The group that the commands go to.
+    /// Returns the group that the commands are proposed to.
     pub fn group(&self) -> &Arc<dyn ReplicaGroup<C>> {
         &self.group
     }
 
-    /// Proposes what may be proposed, then lets go.
+    /// Proposes the batches that are due, releases the lock, and reports refused batches.
     fn finish(&self, mut state: MutexGuard<'_, State<C>>) {
         state.propose(&*self.group);
         let refused = mem::take(&mut state.refused);
@@ -145,8 +148,8 @@ impl<C: Send + 'static> AppliedObserver for Staging<C> {
 }
 
 impl<C: Send + 'static> Staged<'_, C> {
-    /// So many bytes of commands will follow, in a buffer of their own. If they are many, what has gathered goes ahead
-    /// of them: their buffer can become the entry without being copied.
+    /// Announces `bytes` of commands that are already in a buffer of their own. If that is large,
+    /// the current batch is ended first, so that their buffer can become the entry without a copy.
     pub fn make_way(&mut self, bytes: usize) {
         let state = self.state.as_mut().filter(|state| state.commands > 0);
         if let Some(state) = state.filter(|_| bytes >= BATCH_ALONE_BYTES) {
@@ -154,12 +157,13 @@ impl<C: Send + 'static> Staged<'_, C> {
         }
     }
 
-    /// See `Staging::stage`. The length of the buffer on entry is the command's offset in the entry.
+    /// See `Staging::stage`. The length of the buffer when `build` is called is the command's
+    /// offset in the entry.
     pub fn command(&mut self, logged: bool, context: Option<C>, build: impl FnOnce(&mut Vec<u8>)) {
         self.commands(1, logged, context, build);
     }
 
-    /// As `command`, for so many that have one context together.
+    /// As `command`, for `count` commands that share one context.
     pub fn commands(
         &mut self,
         count: usize,
@@ -181,7 +185,8 @@ impl<C: Send + 'static> Drop for Staged<'_, C> {
     }
 }
 
-/// Takes the bytes of a command back when its builder panics: half a command must not be logged.
+/// Removes the bytes of a command if its builder panics, because a partial command must not be
+/// logged.
 struct Unfinished<'a> {
     buffer: &'a mut Vec<u8>,
     len: usize,
@@ -216,17 +221,18 @@ impl<C> State<C> {
         }
     }
 
-    /// The batch that grows counts as full.
+    /// Ends the current batch and queues it as full.
     fn end_batch(&mut self) {
         let batch = self.cut();
         self.full.push_back(batch);
     }
 
-    /// Ends the batch that grows, and begins the next one with about as much room.
+    /// Takes the current batch, and starts the next one with about the same capacity.
     fn cut(&mut self) -> Batch<C> {
         let room = self.buffer.len().clamp(BUFFER_BYTES_MIN, BATCH_BYTES);
         let mut buffer = mem::replace(&mut self.buffer, Vec::with_capacity(room));
-        // The payload may be kept as long as any item of it is; it must not keep much more than it holds.
+        // The payload stays in memory as long as any of its items, so it must not have much spare
+        // capacity.
         if buffer.capacity() - buffer.len() > buffer.len() / 4 {
             buffer.shrink_to_fit();
         }

@@ -1,9 +1,9 @@
-//! Numbers of questions to other nodes. Must not know what is asked.
+//! Generates the ids that match replies to requests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Numbers that no question of this node has, in this life of it or an earlier one: what another
-/// node answers to a question from before a crash must not pass for the answer to a new one.
+/// Generates ids for requests to other nodes. It starts at a random value, so that a reply to a
+/// request from before a restart is not mistaken for the reply to a new one.
 #[derive(Debug)]
 pub struct CallNumbers(AtomicU64);
 
@@ -14,7 +14,7 @@ impl Default for CallNumbers {
 }
 
 impl CallNumbers {
-    /// The next one.
+    /// Returns the next id.
     pub fn draw(&self) -> u64 {
         self.0.fetch_add(1, Ordering::Relaxed)
     }

@@ -7,44 +7,44 @@ use thiserror::Error;
 use super::identity::IdentityError;
 use crate::group::NodeId;
 
-/// Why a link does not come about.
+/// Why a link could not be established.
 #[derive(Debug, Error)]
 pub enum LinkError {
-    /// The network.
+    /// A network error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Something else than a node answers.
+    /// The peer does not speak the cluster protocol.
     #[error("the peer is not a SluiceMQ cluster node")]
     NotANode,
     /// The nodes' secrets differ.
     #[error("the cluster secret differs: cluster.secret must be the same on every node")]
     Secret,
-    /// Two nodes share an address, or a number.
+    /// Two nodes have the same address or the same number.
     #[error("expected node {} at this address, but node {} answered; check `cluster.nodes`", expected.0, found.0)]
     WrongNode {
-        /// Who should be there.
+        /// The node that is configured at the address.
         expected: NodeId,
-        /// Who is.
+        /// The node that answered.
         found: NodeId,
     },
     /// The nodes belong to different clusters, or a node number is in use twice.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The programs are too far apart.
+    /// The nodes have no protocol version in common.
     #[error(
         "incompatible cluster protocol: the other node supports versions {min} to {max}; upgrade \
          the older node"
     )]
     Version {
-        /// Its oldest.
+        /// The oldest version that the other node supports.
         min: u16,
-        /// Its newest.
+        /// The newest version that the other node supports.
         max: u16,
     },
     /// The handshake took too long.
     #[error("the handshake with the other node timed out")]
     TimedOut,
-    /// A node that was asked to relay a link cannot.
+    /// The node that was asked to relay a link cannot do so.
     #[error("no other node can relay the link")]
     NoRelay,
 }

@@ -1,4 +1,4 @@
-//! One frame between two nodes.
+//! The format of a frame between two nodes.
 //!
 //! ```text
 //! frame = kind u8 · group u32 · number u64 · body
@@ -9,42 +9,43 @@ use storage::StreamId;
 
 const HEADER_BYTES: usize = 13;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The answer to the call with this number.
+    /// The reply to the call with this number.
     Reply = 1,
-    /// Entries and heartbeats of a leader.
+    /// Raft's `AppendEntries`: entries or a heartbeat from the leader.
     Append = 2,
-    /// A candidate asks for a vote.
+    /// Raft's `RequestVote`.
     Vote = 3,
     /// A piece of a snapshot.
     Snapshot = 4,
-    /// A batch that the leader is asked to propose.
+    /// A batch that is forwarded to the leader.
     Propose = 5,
-    /// What became of such a batch.
+    /// The result of a forwarded batch.
     Outcome = 6,
-    /// The leader asks this member to lead.
+    /// The leader asks this member to start an election at once.
     Elect = 7,
-    /// Between the services of two nodes.
+    /// A message between the services of two nodes.
     Message = 8,
-    /// A change of the members, for the leader.
+    /// A membership change, sent to the leader.
     Members = 9,
     /// A member asks whether it would get a vote.
     Ask = 10,
-    /// A leader shows itself to a node that is no member.
+    /// A leader announces itself to a node that is not a member.
     Leading = 11,
-    /// A member that remembers nothing asks whether this one does.
+    /// A member that has or had an empty log asks for this one's last entry and vote.
     Recall = 12,
-    /// The leader is asked to let another member lead.
+    /// Asks the leader to transfer leadership to a member.
     HandOver = 13,
-    /// A node asks to be let into the cluster; the body is its address.
+    /// A node asks to join the cluster. The body is its address.
     Join = 14,
-    /// Whatever follows on the link is for the node with this number.
+    /// Asks the receiver to relay the rest of the stream to the node with this number.
     Relay = 15,
-    /// The leader hands over, and will answer for every batch that it has.
+    /// The leader is transferring leadership, and will still report the outcome of every batch that
+    /// it has received.
     Parting = 16,
-    /// As `Propose`, behind the only term in which it may be taken (u64).
+    /// As `Propose`, prefixed with the only term in which the batch may be accepted (u64).
     ProposeInTerm = 17,
 }
 
@@ -77,7 +78,7 @@ impl Kind {
 pub(crate) struct Frame {
     pub(crate) kind: Kind,
     pub(crate) group: StreamId,
-    /// Of the call, or of the proposal.
+    /// The id of the call or of the proposal.
     pub(crate) number: u64,
     pub(crate) body: Bytes,
 }
@@ -102,7 +103,8 @@ impl Frame {
         frame.into()
     }
 
-    /// Whether the sender of this written frame keeps what it says, and tries again when a link has no room.
+    /// Returns whether the sender of this encoded frame keeps its content and retries if the link
+    /// is full.
     pub(crate) fn can_wait(frame: &[u8]) -> bool {
         matches!(
             frame.first().copied().and_then(Kind::of),

@@ -1,5 +1,5 @@
-//! Who is at the other end of a link: both ends prove that they know the cluster's secret, and agree
-//! on a version of the frames.
+//! The link handshake: both ends prove that they know the cluster secret, and agree on a protocol
+//! version.
 //!
 //! ```text
 //! acceptor → dialer   hello  = "SLMQ" · version min u16 · max u16 · node u64 · nonce 32
@@ -21,32 +21,35 @@ use super::error::LinkError;
 use crate::group::NodeId;
 
 const MAGIC: [u8; 4] = *b"SLMQ";
-/// Versions of the frames that this program speaks. A rolling upgrade needs each program to speak the
-/// newest version of the one before: `max` grows first, `min` follows a release later.
+/// The protocol versions that this release supports. For rolling upgrades, each release must
+/// support the newest version of the previous one: `max` is raised first, and `min` a release
+/// later.
 pub(super) const VERSIONS: Versions = Versions { min: 1, max: 12 };
 
-/// What programs have learnt since the first version of the frames.
+/// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Skill {
-    /// Nodes join and are forgotten: they say where they are, and the metadata know who joined.
+    /// Nodes can join and be removed. They announce their address, and the metadata lists those
+    /// that joined.
     Joining,
-    /// New leaders call the roll.
+    /// A new leader collects the unacked and settled messages from all nodes.
     RollCalls,
-    /// Whoever asked for a change of the metadata is told when a node has applied it.
+    /// A node notifies the requester of a metadata change when it has applied the change.
     ToldChanges,
-    /// Links between others are relayed, and nodes ask how far the metadata are.
+    /// Nodes relay links between other nodes, and request metadata leases.
     Relays,
-    /// A leader gives leave to elect another one at once.
+    /// A leader can permit the immediate election of its successor.
     Leaves,
-    /// The leader of the metadata names the nodes that a change need not wait for.
+    /// The metadata leader names the nodes that a change need not wait for.
     Excuses,
-    /// A leader that hands over says so to all.
+    /// A leader announces a leadership transfer to all nodes.
     Partings,
-    /// A batch for the leader names the term that it is meant for.
+    /// A forwarded batch names the term that it is meant for.
     Terms,
-    /// The end of a snapshot may be said again while it is installed.
+    /// The end of a snapshot may be sent again while the snapshot is being installed.
     Reminders,
-    /// Leaders hear of declarations, conditional deletions and words on deliveries, and tell which deliveries they took back.
+    /// Declarations, conditional deletions and operations on deliveries are forwarded to the
+    /// leader, which reports the deliveries that it took back.
     Errands,
     /// The handshake compares cluster ids, and the metadata can hold one.
     Identities,
@@ -62,7 +65,7 @@ pub enum Skill {
 }
 
 impl Skill {
-    /// The version since which there is such a thing.
+    /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
             Self::Joining => 2,
@@ -80,7 +83,7 @@ impl Skill {
     }
 }
 
-/// A range of versions. Two nodes take the newest that both speak.
+/// A range of protocol versions. Two nodes use the newest one that both support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Versions {
     pub(super) min: u16,
@@ -101,12 +104,12 @@ impl Versions {
 const NONCE_BYTES: usize = 32;
 const PROOF_BYTES: usize = 32;
 
-/// What all nodes of a cluster know and nobody else.
+/// The secret that the nodes of a cluster share.
 #[derive(Clone)]
 pub struct Secret(Vec<u8>);
 
 impl Secret {
-    /// Any bytes; the longer the better.
+    /// Creates a secret from any bytes. Longer is safer.
     pub fn new(secret: impl Into<Vec<u8>>) -> Self {
         Self(secret.into())
     }
@@ -120,7 +123,7 @@ impl fmt::Debug for Secret {
 
 type Nonce = [u8; NONCE_BYTES];
 
-/// What both ends have said before they prove anything.
+/// The values that both ends have exchanged, which the proofs cover.
 struct Terms {
     version: u16,
     acceptor: NodeId,
@@ -145,7 +148,7 @@ impl Terms {
         Ok(self.mac(secret, role)?.finalize().into_bytes().into())
     }
 
-    /// In constant time.
+    /// Verifies a proof in constant time.
     fn check(&self, secret: &Secret, role: u8, proof: &[u8]) -> Result<(), LinkError> {
         let mac = self.mac(secret, role)?;
         mac.verify_slice(proof).map_err(|_| LinkError::Secret)
@@ -164,7 +167,7 @@ async fn magic(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), LinkError> {
     }
 }
 
-/// Takes part as the one who called `to`.
+/// Runs the handshake as the dialer of node `to`. Returns the agreed version.
 pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     me: NodeId,
@@ -201,7 +204,7 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream.flush().await?;
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(|error| {
-        // The other end hangs up on a wrong proof.
+        // The acceptor closes the connection if the proof is wrong.
         match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => LinkError::Secret,
             _ => error.into(),
@@ -211,7 +214,7 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(version)
 }
 
-/// Takes part as the one who was called. Returns the caller and the agreed version.
+/// Runs the handshake as the acceptor. Returns the dialer's id and the agreed version.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     me: NodeId,
@@ -277,7 +280,7 @@ mod tests {
             let accepted = accept(&mut b, NodeId(2), &acceptor, accepted_in).await;
             accepted.map(|(dialer, _)| dialer)
         };
-        // Who has nothing to say any more hangs up.
+        // Each future owns its stream, so that the stream closes when that side finishes.
         let dialing = async move { dial(&mut a, NodeId(1), NodeId(to), &dialer, dialed_in).await };
         tokio::join!(dialing, accepting)
     }

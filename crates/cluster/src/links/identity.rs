@@ -1,15 +1,15 @@
 //! Which cluster a node belongs to, and whom it may therefore link with.
 //!
 //! Raft assumes that all members share one history. The secret does not prove that: a volume left
-//! from an earlier installation, or a node that lost its disk and founded a second cluster, knows it
-//! too. So each data directory stores a *cluster id*, and two nodes with different ids never
+//! from an earlier installation, or a node that lost its disk and founded a second cluster, knows
+//! it too. So each data directory stores a *cluster id*, and two nodes with different ids never
 //! exchange a frame.
 //!
 //! # How a node gets the id
 //!
-//! Each directory has a random *directory id*. Once a node without a cluster id has linked with
-//! all other nodes, it proposes its directory id as the cluster id through the metadata log, and
-//! the first proposal wins. The others learn it from the log or, sooner, from a handshake:
+//! Each directory has a random *directory id*. Once a node without a cluster id has linked with all
+//! other nodes, it proposes its directory id as the cluster id through the metadata log, and the
+//! first proposal wins. The others learn it from the log or, sooner, from a handshake:
 //!
 //! - A *blank* node has no history, and takes the id of the first node that has one.
 //! - A node with a history but no id (new, or written by release 0.1.0) takes an id only if it has
@@ -141,7 +141,7 @@ impl StoredIdentity {
     }
 }
 
-/// What a node says about itself in the handshake.
+/// The identity that a node sends in the handshake.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Introduction {
     pub(super) directory_id: UniqueId,
@@ -163,7 +163,7 @@ pub enum IdentityError {
         /// The other node's cluster.
         theirs: UniqueId,
     },
-    /// This node has a history that is not the other node's cluster's.
+    /// This node has a history that does not belong to the other node's cluster.
     #[error(
         "this node's data directory was never part of cluster {theirs}, to which the other node belongs; \
          nothing was exchanged. Start this node with its own data directory, or with an empty one"
@@ -172,7 +172,7 @@ pub enum IdentityError {
         /// The other node's cluster.
         theirs: UniqueId,
     },
-    /// The other node found this one's data directory foreign.
+    /// The other node refused the link because of a data directory.
     #[error(
         "the other node refuses the link because of its data directory; its log has the reason"
     )]
@@ -203,7 +203,7 @@ pub struct NodeIdentity {
     store: StoreIdentity,
     is_blank: AtomicBool,
     incarnation: u64,
-    /// For each node with open links to this one: its incarnation and their number.
+    /// For each node with open links to this one: its incarnation and the number of links.
     incoming: Mutex<HashMap<NodeId, (u64, usize)>>,
 }
 
@@ -225,7 +225,7 @@ impl NodeIdentity {
         })
     }
 
-    /// Says whether the node started without a log and has not served clients since.
+    /// Sets whether the node started without a log and has not served clients since.
     pub fn set_blank(&self, is_blank: bool) {
         self.is_blank.store(is_blank, Ordering::Release);
     }
@@ -303,7 +303,7 @@ impl NodeIdentity {
     }
 }
 
-/// One open link from a node.
+/// Reserves a node's number while one link from it is open.
 pub(super) struct Claim {
     identity: Arc<NodeIdentity>,
     node: NodeId,

@@ -1,4 +1,4 @@
-//! The second part of the handshake, from version 10 on: both ends say who they are, and each
+//! The second part of the handshake, from version 10 on: both ends send their identity, and each
 //! decides whether to link. `identity` has the rules.
 //!
 //! ```text
@@ -20,15 +20,15 @@ const ACCEPTED: u8 = 1;
 const REFUSED: u8 = 2;
 const DUPLICATE: u8 = 3;
 
-/// This node's part in a handshake, with the number of the node that dialled.
+/// This node's role in a handshake. Both variants hold the number of the dialer.
 #[derive(Clone, Copy)]
 pub(super) enum Role {
     Dialer(NodeId),
     Acceptor(NodeId),
 }
 
-/// Succeeds if both ends accept the link. The acceptor gets a claim on the dialer's number, which it
-/// must keep while the link is open.
+/// Succeeds if both ends accept the link. The acceptor gets a claim on the dialer's number, which
+/// it must keep while the link is open.
 pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     identity: &Arc<NodeIdentity>,
@@ -62,7 +62,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         stream.read_u8().await
     };
     let theirs = theirs.await;
-    // This end's own reason says more than a broken stream.
+    // A local reason for refusing is more informative than a broken stream.
     let claim = decided?;
     let (Role::Dialer(dialer) | Role::Acceptor(dialer)) = role;
     match theirs? {

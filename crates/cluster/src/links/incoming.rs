@@ -1,7 +1,7 @@
-//! Of the streams that one node has opened to this one, only the newest is listened to.
+//! Ensures that only the newest incoming stream of each node is read.
 //!
-//! A node that takes another way gives up what it sent on the old one. That may still be under way, at a relay or in
-//! a buffer, and must not arrive behind what was sent later. Knows streams by number; not sockets or frames.
+//! A node that reconnects abandons what it sent on its old stream. Those frames may still be in a
+//! relay or a buffer, and must not be delivered after frames that were sent later.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,22 +12,22 @@ use parking_lot::Mutex;
 use super::Links;
 use crate::group::NodeId;
 
-/// All streams that were opened to this node.
+/// The incoming streams of all nodes.
 #[derive(Default)]
 pub(super) struct Streams {
     accepted: AtomicU64,
-    /// Bounded by the nodes that know the secret.
+    /// Bounded by the number of nodes that know the secret.
     newest: Mutex<HashMap<NodeId, Arc<Mutex<Newest>>>>,
 }
 
-/// The newest stream of a node on which anything came.
+/// The newest stream of a node on which a frame has arrived.
 #[derive(Default)]
 struct Newest {
     number: u64,
     is_open: bool,
 }
 
-/// A stream of another node; tells when it begins and ends.
+/// One incoming stream. Its start and end are reported to `Links`.
 pub(super) struct Incoming {
     links: Weak<Links>,
     from: NodeId,
@@ -36,12 +36,13 @@ pub(super) struct Incoming {
 }
 
 impl Streams {
-    /// To be drawn before the handshake: a node does not dial its next stream before that is over.
+    /// Returns the sequence number of a new stream. Call it before the handshake: a node does not
+    /// dial its next stream until the handshake is over, so the numbers follow its order.
     pub(super) fn next_number(&self) -> u64 {
         self.accepted.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// The first frame of a stream has come: an older one of the same node ends here.
+    /// Call when the first frame of a stream arrives. Ends any older stream of the same node.
     pub(super) fn begin(&self, links: &Arc<Links>, from: NodeId, number: u64) -> Incoming {
         let shared = Arc::clone(self.newest.lock().entry(from).or_default());
         let mut newest = shared.lock();
@@ -64,7 +65,8 @@ impl Streams {
 }
 
 impl Incoming {
-    /// Runs `hear` unless a newer stream has begun, and none begins meanwhile. Answers whether it ran.
+    /// Runs `hear` unless a newer stream has begun, and keeps one from beginning meanwhile. Returns
+    /// whether it ran.
     pub(super) fn if_newest(&self, hear: impl FnOnce()) -> bool {
         let newest = self.newest.lock();
         (newest.number == self.number).then(hear).is_some()

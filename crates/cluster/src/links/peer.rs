@@ -21,10 +21,11 @@ use super::identity_exchange::{self, Role};
 use super::security::{LinkSecurity, LinkStream};
 use crate::group::NodeId;
 
-/// Bytes that wait for one node. Full when it reads nothing for a while: then frames are refused
-/// that can wait.
+/// The limit of the send queue for one node, which fills when that node stops reading. Above it,
+/// frames that their sender will retry are refused.
 pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
-/// Nobody says the others again as long as the link holds, so beyond this it breaks.
+/// The other frames are not resent while the link is up, so they cannot be dropped. Above this
+/// limit the link is broken instead.
 const FLOODED_BYTES: usize = 1 << 30;
 
 pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
@@ -38,7 +39,7 @@ impl Peers {
         self.0.read().get(&node).cloned()
     }
 
-    /// Those that can be reached without another one's help.
+    /// Returns the peers whose link is up and not relayed.
     pub(super) fn next_door(&self) -> Vec<Arc<Peer>> {
         let peers = self.0.read();
         let near = peers.values().filter(|peer| peer.is_next_door());
@@ -46,7 +47,7 @@ impl Peers {
     }
 }
 
-/// What both ends of every link go by.
+/// The settings for the handshake of every link, incoming or outgoing.
 #[derive(Clone)]
 pub(super) struct LinkTerms {
     pub(super) me: NodeId,
@@ -55,7 +56,7 @@ pub(super) struct LinkTerms {
     pub(super) security: Arc<dyn LinkSecurity>,
 }
 
-/// The way out to one node.
+/// The outgoing link to one node.
 pub(super) struct Peer {
     pub(super) node: NodeId,
     pub(super) address: String,
@@ -65,11 +66,11 @@ pub(super) struct Peer {
     pub(super) up: AtomicBool,
     /// Whether the link goes through another node.
     pub(super) is_relayed: AtomicBool,
-    /// Which of the addresses behind its name is the node's.
+    /// The address at which the node was found, among those that its name resolves to.
     found_at: Mutex<Option<SocketAddr>>,
-    /// The version of the frames that is agreed on, while the link is up.
+    /// The negotiated protocol version, while the link is up.
     version: AtomicU16,
-    /// The node has left the cluster, or moved: its link ends and is not made again.
+    /// Whether the node has left the cluster or moved. The link is then closed and not reconnected.
     gone: AtomicBool,
 }
 
@@ -114,7 +115,7 @@ impl Peer {
 
     pub(super) fn push(&self, frame: Bytes) -> bool {
         let mut waiting = self.waiting.lock();
-        // Under the lock, so that nothing is left behind from before a link broke.
+        // Checked under the lock, so that no frame from before a break stays in the queue.
         if !self.up.load(Ordering::Acquire)
             || waiting.bytes > WAITING_BYTES_MAX && super::Frame::can_wait(&frame)
         {
@@ -138,7 +139,7 @@ impl Peer {
         self.up.store(up, Ordering::Release);
     }
 
-    /// Takes all that waits, as one piece for the wire.
+    /// Moves all queued frames into `out`, each prefixed with its length.
     pub(super) fn take(&self, out: &mut BytesMut) {
         let mut waiting = self.waiting.lock();
         let frames = mem::take(&mut waiting.frames);
@@ -150,9 +151,9 @@ impl Peer {
         }
     }
 
-    /// Opens a stream to the node, and both prove who they are.
+    /// Connects to the node and runs the handshake.
     pub(super) async fn dial(&self, terms: &LinkTerms) -> Result<Box<dyn LinkStream>, LinkError> {
-        // A name may stand for several nodes, each at an address of its own.
+        // A name may resolve to several nodes, each with its own address.
         let addresses = time::timeout(HANDSHAKE_TIME_MAX, lookup_host(&self.address));
         let addresses = addresses
             .await
@@ -164,7 +165,7 @@ impl Peer {
                     *self.found_at.lock() = Some(address);
                     return Ok(stream);
                 }
-                // What the right node says is worth more than that others are not the one.
+                // Keep an earlier error: the right node's refusal is more useful than `WrongNode`.
                 Err(LinkError::WrongNode { .. }) if refusal.is_some() => {}
                 Err(error) => refusal = Some(error),
             }
@@ -198,7 +199,8 @@ impl Peer {
         Ok(terms.security.dialled(stream, host).await?)
     }
 
-    /// Opens a stream to where the node was found, for somebody else who will do the handshake.
+    /// Connects to the address at which the node was found, without a handshake. The node whose
+    /// link is relayed does the handshake itself.
     pub(super) async fn connect_for_another(
         &self,
         terms: &LinkTerms,
@@ -210,7 +212,7 @@ impl Peer {
         connected.unwrap_or(Err(LinkError::TimedOut))
     }
 
-    /// Does the handshake as the one who dialled.
+    /// Runs the handshake as the dialer.
     pub(super) async fn greet(
         &self,
         stream: &mut Box<dyn LinkStream>,

@@ -1,12 +1,12 @@
-//! The way to a node when the network between the two is cut, but not all around it: a third node that
-//! reaches both carries the stream.
+//! Relayed links: if two nodes cannot reach each other, a third node that reaches both forwards the
+//! stream.
 //!
-//! What is carried is a link like any other, with a handshake of its own from end to end, so neither end has
-//! other rules for it. It is left as soon as there is a straight way.
+//! A relayed link has its own end-to-end handshake, so both ends treat it like any other link. It
+//! is replaced as soon as a direct connection succeeds.
 //!
 //! ```text
-//! dialer → relay   a link, whose first frame is `Relay` with the number of the node that is meant
-//! dialer ⇄ node    handshake and frames, carried by the relay without a look at them
+//! dialer → relay   a link whose first frame is `Relay`, with the number of the target node
+//! dialer ⇄ node    handshake and frames, which the relay forwards without parsing them
 //! ```
 
 use std::pin::pin;
@@ -24,19 +24,19 @@ use super::peer::{HANDSHAKE_TIME_MAX, LinkTerms, Peer, Peers};
 use super::security::LinkStream;
 use crate::group::NodeId;
 
-/// How long a straight way is waited for alone. A cut network says nothing at all.
+/// How long only the direct connection is tried. In a partition it hangs instead of failing.
 const STRAIGHT_ALONE: Duration = Duration::from_millis(500);
-/// How often a straight way is looked for while there is another one.
+/// How often a direct connection is tried while the link is relayed.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// A stream to another node.
+/// A direct or relayed stream to another node.
 pub(super) enum Way {
     Straight(Box<dyn LinkStream>),
     Through(NodeId, Box<dyn LinkStream>),
 }
 
 impl Way {
-    /// The node that carries the stream, where one does.
+    /// Returns the node that relays the stream, if any.
     pub(super) fn through(&self) -> Option<NodeId> {
         match self {
             Self::Straight(_) => None,
@@ -51,7 +51,7 @@ impl Way {
     }
 }
 
-/// The first way to the node that is found; a straight one has a head start.
+/// Returns the first connection to the node that succeeds. The direct one gets a head start.
 pub(super) async fn find_way(
     peer: &Peer,
     terms: &LinkTerms,
@@ -105,7 +105,7 @@ async fn ask(
     Ok(stream)
 }
 
-/// Waits for a straight way to a node that is reached through another one.
+/// Retries until a direct connection to the node succeeds.
 pub(super) async fn straight_way(peer: &Peer, terms: &LinkTerms) -> Box<dyn LinkStream> {
     loop {
         sleep(LOOK_EVERY).await;
@@ -115,13 +115,14 @@ pub(super) async fn straight_way(peer: &Peer, terms: &LinkTerms) -> Box<dyn Link
     }
 }
 
-/// The node that the first frame of a link is not for this one but for.
+/// Returns the target node if the first frame of a link is a relay request.
 pub(super) fn wanted(frame: &Bytes) -> Option<NodeId> {
     let frame = Frame::parse(frame.clone()).filter(|frame| frame.kind == Kind::Relay)?;
     Some(NodeId(frame.number))
 }
 
-/// Carries all between two nodes until one of them hangs up. `begun` has come already.
+/// Forwards bytes between two nodes until one of them disconnects. `begun` holds the bytes that
+/// were already read.
 pub(super) async fn carry(
     stream: Box<dyn LinkStream>,
     begun: &[u8],
@@ -148,7 +149,7 @@ pub(super) async fn carry(
         to,
         "stopped relaying a cluster link between two other nodes"
     );
-    // Whichever end hung up has its reasons.
+    // An error only means that one end disconnected, which is not a failure of the relay.
     let _ = ended;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a link may run through on its way: the door for TLS, which this crate knows nothing of.
+//! The hook through which links are encrypted, so that this crate does not depend on TLS.
 
 use std::fmt;
 use std::io;
@@ -12,18 +12,18 @@ pub trait LinkStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> LinkStream for S {}
 
-/// A stream that is being secured.
+/// A future that resolves to the secured stream.
 pub type Securing<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn LinkStream>>> + Send + 'a>>;
 
-/// Secures the links between nodes, each before anything is said on it.
+/// Secures each connection between nodes before the handshake is sent on it.
 pub trait LinkSecurity: fmt::Debug + Send + Sync {
-    /// For the node that dialled `host`.
+    /// Secures an outgoing connection to `host`.
     fn dialled<'a>(&'a self, stream: TcpStream, host: &'a str) -> Securing<'a>;
-    /// For the node that was dialled.
+    /// Secures an incoming connection.
     fn accepted(&self, stream: TcpStream) -> Securing<'_>;
 }
 
-/// No security but the cluster's secret: links in the clear.
+/// Leaves links unencrypted. Only the cluster secret authenticates them.
 #[derive(Debug)]
 pub(super) struct Clear;
 

@@ -1,6 +1,6 @@
-//! Frames over TCP: one connection for each pair of nodes and direction, written by the one that
-//! dialled. What waits goes out in one write. Where there is no way to a node, one through another node
-//! is taken (`relay`) until there is.
+//! The TCP transport. Each pair of nodes has one connection per direction, on which the dialer
+//! writes frames. All queued frames go out in one write. While a node cannot be reached directly,
+//! another node relays the link (`relay`).
 //!
 //! ```text
 //! on the wire = (length u32 · frame)*
@@ -27,28 +27,29 @@ use super::{Links, Transport};
 use crate::group::NodeId;
 
 const REDIAL_AFTER_MIN: Duration = Duration::from_millis(50);
-/// How often an idle link says that it lives, and how long silence may last.
+/// How often an idle link sends a heartbeat. After `SILENCE_MAX` without data it counts as broken.
 const BEAT_EVERY: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// What an end that was dialled answers to beats: it listens, or what it makes of the other node.
+/// The acceptor's one-byte replies to heartbeats. They say whether it treats the dialer as a
+/// member.
 const ECHO_HEARD: u8 = 1;
 const ECHO_STRANGER: u8 = 2;
 const ECHO_FORGOTTEN: u8 = 3;
 
-/// Where the other nodes are and how to be one of them.
+/// The addresses of the other nodes, and the credentials for linking with them.
 #[derive(Debug, Clone)]
 pub struct TcpOptions {
-    /// The other nodes, by address (`host:port`).
+    /// The other nodes with their addresses (`host:port`).
     pub peers: Vec<(NodeId, String)>,
     /// The cluster's secret.
     pub secret: Secret,
     /// Which cluster this node belongs to.
     pub identity: Arc<NodeIdentity>,
-    /// What the links run through; in the clear without it.
+    /// Secures the links. Without it they are not encrypted.
     pub security: Option<Arc<dyn LinkSecurity>>,
 }
 
-/// The links of a node.
+/// A [`Transport`] over TCP.
 pub struct TcpTransport {
     links: Weak<Links>,
     terms: LinkTerms,
@@ -64,7 +65,8 @@ impl fmt::Debug for TcpTransport {
 }
 
 impl TcpTransport {
-    /// Serves the listener and keeps a link to every other node, as long as `links` lives.
+    /// Accepts connections on `listener` and maintains a link to every other node, until `links` is
+    /// dropped.
     pub fn start(links: &Arc<Links>, listener: TcpListener, options: TcpOptions) -> Arc<Self> {
         let TcpOptions {
             peers,
@@ -92,7 +94,8 @@ impl TcpTransport {
         transport
     }
 
-    /// Keeps a link to the node at this address from now on, instead of one to another address.
+    /// Maintains a link to the node at this address from now on, replacing any link to another
+    /// address.
     pub fn reach(&self, node: NodeId, address: &str) {
         let Some(links) = self.links.upgrade().filter(|links| links.node() != node) else {
             return;
@@ -110,7 +113,7 @@ impl TcpTransport {
         links.runtime().spawn(keeping);
     }
 
-    /// Ends the link to a node that is none of the cluster any more.
+    /// Closes the link to a node that has left the cluster.
     pub fn leave(&self, node: NodeId) {
         if let Some(peer) = self.peers.0.write().remove(&node) {
             peer.end();

@@ -1,8 +1,9 @@
-//! A machine as openraft sees it: entries applied in order, snapshots, and who leads.
+//! Implements openraft's state machine: applies entries in order, handles snapshots, and tells the
+//! application's state machine when it becomes leader or follower.
 //!
-//! [`Adapter`] reaches the machine through the trait object [`Applier`] and has no type parameter.
-//! With one, openraft's core would be compiled again for every kind of machine, in the crate that
-//! defines the machine.
+//! [`Adapter`] reaches the state machine through the trait object [`Applier`] and has no type
+//! parameter. With one, openraft's core would be compiled again for every kind of state machine, in
+//! the crate that defines it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,14 +29,14 @@ use super::types::{
 use crate::group::NodeId;
 use crate::machine::{CommittedEntry, SnapshotMachine};
 
-/// How long an entry that is committed waits for this node's disk. A disk that fails stops the node.
+/// How long a committed entry waits for the local write. If the disk fails, the node stops.
 const OWN_DISK_TIME_MAX: Duration = Duration::from_secs(30);
 const OWN_DISK_LOOK: Duration = Duration::from_millis(1);
-/// How long a follower waits for what its machine lacks.
+/// How long a follower waits while `StateMachine::awaits_dependencies` is true.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(5);
 const NEWS_LOOK: Duration = Duration::from_millis(5);
 
-/// What was applied, for openraft.
+/// The state machine that openraft drives. It tracks the last applied entry and the membership.
 pub(super) struct Adapter {
     group: Arc<dyn Applier>,
     applied: watch::Sender<Option<LogId>>,
@@ -60,7 +61,7 @@ pub(super) trait Applier: SnapshotSource {
     /// The last entry that the machine's checkpoints cover, and the members at that entry.
     fn checkpointed(&self) -> (Option<LogId>, StoredMembership);
     fn is_leader(&self) -> bool;
-    /// See `StateMachine::awaits_news`.
+    /// See `StateMachine::awaits_dependencies`.
     fn awaits_news(&self) -> bool;
     /// Applies one entry, whose command is `None` if it is openraft's own, and publishes its id.
     fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>);
@@ -69,25 +70,25 @@ pub(super) trait Applier: SnapshotSource {
     fn set_applied_index(&self, index: u64);
 }
 
-/// What this node is, as the machine was told last.
+/// The role that the state machine was last given.
 #[derive(Debug, Default)]
 pub(super) struct Standing {
     pub(super) leading: bool,
-    /// The last term of this node's own whose first entry was applied.
+    /// The latest term in which this node was the leader and an entry of that term was applied.
     pub(super) own_term: u64,
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Compares what the machine believes with what the consensus says. The machine leads once an entry
-    /// of the term that this node leads is applied: then everything before it is. A leader that
-    /// lost its majority decides nothing, for another one may.
+    /// Brings the state machine's role in line with Raft's. It becomes the leader once an entry of
+    /// this leader's term is applied, because then all earlier entries are. It steps down when the
+    /// lease expires, because another leader may have been elected.
     pub(super) fn settle_standing(&self, standing: &mut Standing) {
         let leads = self.leading_term() == Some(standing.own_term) && self.has_lease();
         if leads == standing.leading || leads && !self.machine.is_complete() {
             return;
         }
         standing.leading = leads;
-        // Said first, so that whoever sees that this node does not lead sees this, too.
+        // Set first, so that any thread that sees `leading` as false also sees this.
         self.letting_go.store(!leads, Ordering::Release);
         self.leading.store(leads, Ordering::Release);
         match leads {
@@ -208,8 +209,8 @@ impl Adapter {
         self.group.apply(entry.log_id, command, &self.applied);
     }
 
-    /// A majority may have an entry before this node's own disk has it. The machine must know where
-    /// it lies: what is not on disk needs no end in the log either.
+    /// Waits until the entry is on the local disk; a majority can commit it before that. The state
+    /// machine needs its position, and would not log the removal of a message that has none.
     async fn on_own_disk(&self, index: u64) {
         let end = Instant::now() + OWN_DISK_TIME_MAX;
         while self.group.log().position(index).is_none() && Instant::now() < end {
@@ -217,7 +218,8 @@ impl Adapter {
         }
     }
 
-    /// See `StateMachine::awaits_news`. A leader has clients who wait for it.
+    /// See `StateMachine::awaits_dependencies`. A leader does not wait, because clients are waiting
+    /// for it.
     async fn await_news(&mut self) {
         while self.group.awaits_news() {
             let since = *self.awaits_since.get_or_insert_with(Instant::now);
@@ -253,8 +255,9 @@ impl<M: SnapshotMachine> SnapshotSource for Shared<M> {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Adapter {
-    /// Copies nothing: what the machine's own checkpoints cover needs no log any more. A member that
-    /// lags gets the state as it is then.
+    /// Copies no data. It only reports what the state machine's own checkpoints cover, so that
+    /// openraft can purge the log up to there. A lagging member gets the state as it is at the time
+    /// of sending.
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let (last_log_id, membership) = self.group.checkpointed();
         Ok(Snapshot {

@@ -1,18 +1,36 @@
-//! A member that remembers nothing: the group is new, or this member's disk is.
+//! Bootstrap: decides what a member with an empty log may do. Such a member is *blank*. Either its
+//! group is new, or it has lost its disk, and it cannot tell which without asking the others.
 //!
-//! One whose disk was lost has forgotten what it acknowledged, and its vote could elect a leader that
-//! never had it. So it takes no part in elections until it has again what the others committed, or
-//! all others are there and none of them knows more than the one that wants to lead. It has forgotten
-//! whom it promised to follow as well: it follows a leader once all others are there and none of them
-//! has heard of a later one.
+//! # A member that lost its disk
 //!
-//! A group begins once each member has found all others blank; a majority would not do, for the one
-//! that is not there may have what the others lost. Whoever is the last to find that out sees the others
-//! at work already. It takes part at once if one of them has begun with it as it is: each start without a
-//! memory is a *life* with a number of its own.
+//! Raft is safe only if members remember their votes and the entries that they acknowledged. A
+//! member that has forgotten its entries could help elect a leader that lacks a committed one. A
+//! member that has forgotten its vote could acknowledge entries from a deposed leader.
 //!
-//! Nodes that come to a running cluster may be told to be all members of a group, and find each other blank. So only
-//! *founders* begin one: those that began the group of all nodes.
+//! So a blank member sends a *probe* to the others, who reply with their last entry and their vote.
+//! If the group has a history, the member durably marks itself as *behind*. While it is behind:
+//!
+//! - It follows a leader only if all other members reply and none has a higher vote. A later leader
+//!   that it once voted for would be known to one of them.
+//! - It votes for a candidate only if all other members reply and none has a newer log than the
+//!   candidate. The candidate then has every entry that any member still has.
+//!
+//! The mark is removed when the member has applied the log up to an entry that the leader committed
+//! in its own term, and a few seconds have passed since its start.
+//!
+//! # A new group
+//!
+//! A member initializes the group only after it has seen *all* other members blank. A majority is
+//! not enough, because the missing member may hold the data that the others lost.
+//!
+//! The last member to finish probing may find the group already running, just as if it had lost its
+//! disk. To tell the cases apart, each start has a random *incarnation*, and members remember the
+//! incarnations with which they initialized the group. A member whose current incarnation is among
+//! them has forgotten nothing, and votes at once.
+//!
+//! Nodes that join a running cluster could be configured as the only members of a group, and would
+//! find each other blank. So only the *initial members* of the group that spans all nodes may
+//! initialize other groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -31,26 +49,28 @@ use crate::group::NodeId;
 use crate::links::{Frame, Kind};
 use crate::machine::SnapshotMachine;
 
-/// How the question of a member begins that remembers nothing, as opposed to one that has begun to take in.
-/// The number of its life follows, which members of the release before do not send.
+/// The first byte of a probe from a blank member; one that is catching up sends an empty probe. The
+/// sender's incarnation follows, except from older releases.
 const FROM_BLANK: u8 = 1;
-/// The life of a member that did not say which, or said different ones. It is nobody's.
+/// Stands for a member that sent no incarnation, or several different ones. It matches no real one.
 const UNKNOWN_LIFE: u64 = 0;
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// How long members may be missing before that is told.
+/// How long members may be missing before a warning is logged.
 const TOLD_AFTER: Duration = Duration::from_secs(10);
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
-/// How long a word of its former life may be under way to the leader.
+/// How long a message from this member's previous incarnation may still be on its way to the
+/// leader.
 const FORMER_LIFE: Duration = Duration::from_secs(5);
 
-/// How long a node that is told of nobody else waits to be dialled by others, who may remember it.
+/// How long a node that is configured as the only member waits for connections from other nodes,
+/// which may know it from before.
 const LISTEN_FOR: Duration = Duration::from_millis(2_500);
 
-/// Whether a node is among those that began a group, once it has found out.
+/// Whether this node is an initial member of a group. It is set once the node has found that out.
 #[derive(Debug, Clone, Default)]
 pub struct Founding(Arc<SetOnce<bool>>);
 
-/// What a member remembers.
+/// A member's last entry and vote, as it reports them to a probe.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Memory {
     last: Option<LogId>,
@@ -58,29 +78,30 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Whether the group has been at work, or this node has asked for votes: one that remembers nothing
-    /// of it has lost its disk.
+    /// Returns whether the group has been active, or `node` has been a candidate. If `node` is
+    /// blank nevertheless, it has lost its disk.
     fn tells_of_life_of(&self, node: NodeId) -> bool {
-        // The first entry says who the members are, the second one that somebody leads.
+        // Entry 0 is the initial membership. Entry 1 exists only once a leader was elected.
         let at_work = self.last.is_some_and(|last| last.index > 0);
         let candidate = self.vote.and_then(|vote| vote.leader_id().voted_for());
         at_work || candidate == Some(node.0)
     }
 }
 
-/// An answer to the question what a member remembers.
+/// The reply to a probe.
 struct Recalled {
     from: NodeId,
     memory: Memory,
     company: Company,
-    /// The members as it knows them; none if it does not say.
+    /// The members that the sender knows; empty if it did not send them.
     members: BTreeSet<u64>,
-    /// The lives that the group began with, as far as it knows.
+    /// The incarnations with which the group was initialized, as far as the sender knows.
     lives: BTreeMap<u64, u64>,
 }
 
-/// Whether those who did not answer are members no more: each answer names the members, and all that are named have
-/// answered or ask. Nobody is elected without one of them.
+/// Returns whether the nodes that did not reply are no longer members: every reply lists the
+/// members, and each of those has replied or is the asker. No leader can be elected without one of
+/// them.
 fn are_all_members(answers: &[Recalled], asker: NodeId) -> bool {
     let is_there =
         |node: &u64| *node == asker.0 || answers.iter().any(|answer| answer.from.0 == *node);
@@ -90,8 +111,9 @@ fn are_all_members(answers: &[Recalled], asker: NodeId) -> bool {
     !answers.is_empty() && answers.iter().all(agrees)
 }
 
-/// Whether somebody has followed a leader of whom a log that ends there knows nothing, not even as a member. Then the group
-/// lives on elsewhere, and these members have only dropped the entries that removed them (`non_member`).
+/// Returns whether any vote is for a later leader that a log ending at `last` does not know, even
+/// as a member. The group then continues on other nodes, and these members have only dropped the
+/// entries that removed them (see `non_member`).
 fn has_moved_on(
     mut votes: impl Iterator<Item = Vote>,
     last: Option<LogId>,
@@ -106,37 +128,40 @@ fn has_moved_on(
         })
 }
 
-/// What the answer of a member says besides.
+/// The part of a probe reply that concerns incarnations.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Company {
     life: u64,
-    /// It found who asks blank, in the life that the question names, and began the group then.
+    /// Whether the replying member initialized the group after seeing the probe's sender blank, in
+    /// the incarnation that the probe names.
     began_with_asker: bool,
 }
 
 /// What a member may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
-    /// Vote and lead.
+    /// It may vote and lead.
     Full = 0,
-    /// It is being found out whether the others remember more.
+    /// It is still finding out whether the group has a history.
     Asking = 1,
-    /// Only take in.
+    /// It receives entries, and votes only after probing all other members.
     Behind = 2,
 }
 
 pub(super) struct Newcomer {
     part: AtomicU8,
     since: Instant,
-    /// The members that the node was told to begin with; a blank log names none.
+    /// The initial members from the configuration, because an empty log names none.
     told_members: BTreeSet<NodeId>,
-    /// Whom it may follow although it does not take part: nobody knew of a later leader.
+    /// The leader that this member may follow while it is behind, because no member knew a later
+    /// one.
     follows: Mutex<Option<Vote>>,
-    /// The start of this process, as others tell it from an earlier one whose disk was lost.
+    /// Distinguishes this start from an earlier one whose disk was lost.
     life: u64,
-    /// Members that were blank when they were heard of, and their lives.
+    /// The members that were seen blank, with their incarnations.
     blank: Mutex<BTreeMap<NodeId, u64>>,
-    /// Those that this member, or one that it joined, began the group with.
+    /// The incarnations with which the group was initialized, by this member or by the one that it
+    /// learned them from.
     company: OnceLock<BTreeMap<NodeId, u64>>,
     pub(super) founding: Founding,
 }
@@ -166,7 +191,7 @@ impl Newcomer {
         self.part.load(Ordering::Acquire) == Part::Full as u8
     }
 
-    /// Another member asks what this one remembers. Answers what to say besides.
+    /// Records a probe from another member, and returns the incarnation data for the reply.
     fn heard_question(&self, from: NodeId, question: &[u8]) -> Company {
         let asker = life_of_blank(question);
         if let Some(life) = asker {
@@ -184,13 +209,13 @@ impl Newcomer {
         let mut blank = self.blank.lock();
         let known = blank.entry(node).or_insert(life);
         if *known != life {
-            // It may have begun the group in the one and have forgotten it in the other.
+            // It may have initialized the group in one incarnation and forgotten that in the other.
             *known = UNKNOWN_LIFE;
         }
     }
 
-    /// The members that were not found blank yet. When there are none, the group begins with the others as
-    /// they are now.
+    /// Returns the members that have not been seen blank yet. If there are none, records their
+    /// current incarnations as those with which the group is initialized.
     fn missing(&self, others: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let blank = self.blank.lock();
         let mut missing = others.clone();
@@ -207,14 +232,14 @@ impl Newcomer {
 
     fn set(&self, part: Part) {
         self.part.store(part as u8, Ordering::Release);
-        // The first finding counts.
+        // Only the first result counts.
         let _ = self.founding.0.set(part == Part::Full);
     }
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Finds out whether this member begins a group or comes back to one, and lets it take part
-    /// accordingly.
+    /// Finds out whether this blank member is starting a new group or returning to an existing one,
+    /// and sets its participation accordingly.
     pub(super) async fn find_part(
         self: Arc<Self>,
         raft: Raft,
@@ -255,10 +280,11 @@ impl<M: SnapshotMachine> Shared<M> {
                 self.newcomer.heard_blank(answer.from, answer.company.life);
             }
             if let Some(Recalled { lives, .. }) = begun {
-                // The last one may hear this member only.
+                // Keep them, because the last member to probe may reach only this one.
                 let lives = lives.iter().map(|(node, life)| (NodeId(*node), *life));
                 self.newcomer.company.get_or_init(|| lives.collect());
-                // Whoever leads, or will, has the first entries.
+                // The current or future leader has the first entries, so there is nothing to
+                // initialize.
                 self.newcomer.set(Part::Full);
                 return;
             }
@@ -280,7 +306,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// Whether this node may begin the group, if it finds all of its members blank.
+    /// Returns whether this node may initialize the group if it finds all members blank.
     async fn may_begin(&self, is_only_member: bool, after: Option<Founding>) -> bool {
         let is_founder = match &after {
             Some(founding) => *founding.0.wait().await,
@@ -289,7 +315,8 @@ impl<M: SnapshotMachine> Shared<M> {
         if is_founder || !is_only_member {
             return is_founder;
         }
-        // No member can tell it, but the group may have grown since it began here.
+        // There is no other member to probe, but the group may have grown since it was created
+        // here.
         while !self.closed.load(Ordering::Acquire) {
             sleep(LISTEN_FOR).await;
             let others = self.links.other_nodes();
@@ -300,7 +327,7 @@ impl<M: SnapshotMachine> Shared<M> {
             {
                 break;
             }
-            // Who knows that it came later must hear all.
+            // A node that knows that it joined later needs a reply from every node.
             if after.is_none() || answers.len() == others.len() {
                 return true;
             }
@@ -316,7 +343,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// Another member asks what this one remembers.
+    /// Replies to a probe from another member.
     pub(super) fn on_recall(&self, from: NodeId, frame: &Frame) {
         let memory = Memory {
             last: self.log.last_log_id(),
@@ -325,7 +352,8 @@ impl<M: SnapshotMachine> Shared<M> {
         let is_stranger =
             life_of_blank(&frame.body).is_some() && !self.newcomer.told_members.contains(&from);
         if is_stranger && !memory.tells_of_life_of(from) {
-            // It would begin a group with this node, which begins none with it.
+            // A reply would let it initialize a group with this node, which is not configured for
+            // that.
             return;
         }
         let company = self.newcomer.heard_question(from, &frame.body);
@@ -338,13 +366,13 @@ impl<M: SnapshotMachine> Shared<M> {
         );
     }
 
-    /// What these members remember, as far as they answer.
+    /// Probes these members and returns the replies that arrive in time.
     async fn recall(&self, nodes: impl Iterator<Item = NodeId>, question: &[u8]) -> Vec<Recalled> {
         let asking = nodes.map(|from| async move {
             let asking = self.links.call(from, Kind::Recall, self.stream, question);
             let answer = timeout(ANSWER_TIME_MAX, asking).await.ok()?.ok()?;
             let (memory, rest) = postcard::take_from_bytes(&answer).ok()?;
-            // Those of earlier releases say less.
+            // Older releases omit the following fields.
             let (company, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let (members, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let lives = postcard::from_bytes(rest).unwrap_or_default();
@@ -360,8 +388,8 @@ impl<M: SnapshotMachine> Shared<M> {
         answers.into_iter().flatten().collect()
     }
 
-    /// Whether this member may help to elect one whose log ends there. One that is behind may if all
-    /// others are there and none of them knows more.
+    /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
+    /// behind, it may only if all other members reply and none has a newer log.
     pub(super) async fn may_vote_for(&self, last: Option<LogId>) -> bool {
         if self.newcomer.may_vote() {
             return true;
@@ -377,17 +405,19 @@ impl<M: SnapshotMachine> Shared<M> {
             && !has_moved_on(votes.chain(self.log.vote()), last, &self.members())
     }
 
-    /// Whether this member may take in what the leader with this vote sends, and say so: it counts.
+    /// Returns whether this member may accept and acknowledge entries from the leader with this
+    /// vote. Its acknowledgement counts towards the majority.
     pub(super) async fn may_follow(&self, vote: Vote) -> bool {
         if self.newcomer.may_vote() || *self.newcomer.follows.lock() == Some(vote) {
             return true;
         }
         if !self.newcomer.is_behind() {
-            // What it took in would be all that it remembers after a crash, and be taken for everything.
+            // The `behind` mark is not logged yet. After a crash, the accepted entries would look
+            // like its complete history.
             return false;
         }
         if self.is_outside_for(vote) {
-            // What it may have promised before counted for nothing.
+            // It is not a member, so any vote that it has forgotten did not count.
             *self.newcomer.follows.lock() = Some(vote);
             return true;
         }
@@ -400,7 +430,7 @@ impl<M: SnapshotMachine> Shared<M> {
         may
     }
 
-    /// Whether the leader with this vote says that this node is no member.
+    /// Returns whether the leader with this vote has announced that this node is not a member.
     fn is_outside_for(&self, vote: Vote) -> bool {
         let shown = self.outside.leader(vote.leader_id().get_term());
         shown.is_some_and(|shown| {
@@ -409,23 +439,23 @@ impl<M: SnapshotMachine> Shared<M> {
         })
     }
 
-    /// What all other members remember; `None` if one is missing.
+    /// Probes all other members. Returns `None` if one of them does not reply.
     async fn recall_all(&self) -> Option<Vec<Memory>> {
         let here = self.links.node();
         let mut others: BTreeSet<NodeId> = self.members().into_iter().map(NodeId).collect();
         let goes_by_hearsay = others.is_empty();
         if goes_by_hearsay {
-            // It has not even the first entry, and perhaps nobody leads who could send it.
+            // The log lacks even the first entry, and there may be no leader to send it.
             others.clone_from(&self.newcomer.told_members);
         }
         others.remove(&here);
         if others.is_empty() {
-            // It began the group alone.
+            // This node was the only initial member.
             others.extend(self.links.other_nodes());
         }
         let mut answers = self.recall(others.iter().copied(), &[]).await;
         if goes_by_hearsay {
-            // Members may be others by now than it was told.
+            // The membership may have changed since it was configured.
             let named = answers
                 .iter()
                 .flat_map(|answer| &answer.members)
@@ -436,12 +466,14 @@ impl<M: SnapshotMachine> Shared<M> {
             answers.extend(self.recall(further.into_iter(), &[]).await);
         }
         let all = !others.is_empty() && answers.len() == others.len();
-        // One that was removed may be gone for good, and the entry that says so is not taken in before this holds.
+        // A removed member may never reply, and the entry that removes it is not accepted until
+        // this check passes.
         let all = all || are_all_members(&answers, here);
         all.then(|| answers.into_iter().map(|answer| answer.memory).collect())
     }
 
-    /// A member that is behind may be elected, and then no leader tells it what is committed.
+    /// Checks whether a member that was elected while behind has caught up. No other leader will
+    /// send it a commit index.
     pub(super) async fn caught_up_as_leader(&self) {
         if self.newcomer.is_behind() {
             let applied = self.leading_term().and_then(|term| self.applied_in(term));
@@ -449,7 +481,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// The leader's word on what is committed came, and was taken in.
+    /// Removes the `behind` mark if the log is applied up to the leader's commit index.
     pub(super) async fn caught_up(&self, commit_index: Option<u64>) {
         let applied = self.applied_index.load(Ordering::Acquire);
         let has_all = commit_index.is_some_and(|index| applied > index);
@@ -472,7 +504,7 @@ fn question_of_blank(life: u64) -> Vec<u8> {
     [&[FROM_BLANK][..], &life.to_le_bytes()].concat()
 }
 
-/// The life of a member that remembers nothing; none when the question comes from another one.
+/// Returns the sender's incarnation, or `None` if the probe is not from a blank member.
 fn life_of_blank(question: &[u8]) -> Option<u64> {
     let (&first, life) = question.split_first()?;
     (first == FROM_BLANK).then(|| match life.first_chunk() {
@@ -481,8 +513,8 @@ fn life_of_blank(question: &[u8]) -> Option<u64> {
     })
 }
 
-/// Up to where the log is committed, as the leader says. One that has committed nothing of its own yet
-/// knows less than its predecessors did, and says nothing.
+/// Returns the leader's commit index if that entry is of its own term. Before a leader has
+/// committed such an entry, its commit index may be lower than that of its predecessors.
 pub(super) fn committed(request: &AppendEntriesRequest<TypeConfig>) -> Option<u64> {
     let own_term = request.vote.leader_id().get_term();
     let committed = request.leader_commit?;

@@ -1,36 +1,36 @@
-//! What a replica group writes beside its batches: votes, who led when, entries without a batch.
+//! The control records and the checkpoint of a replica group.
 //!
-//! A group has two streams in the journal. The batches lie in its own, exactly as those of a group
-//! of one; everything that only the consensus wants to know lies in the control stream. Both formats
-//! carry a version.
+//! A group has two streams in the journal. Its own stream holds the batches, exactly as for a
+//! `SoloGroup`. The *control stream* holds what only Raft needs: votes, which leader wrote which
+//! batches, and entries without a batch. Both formats begin with a version.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::types::{LeaderId, LogId, StoredMembership, Vote};
 
-/// Version octet of control records and checkpoints.
+/// The version byte of control records and checkpoints.
 const VERSION: u8 = 3;
-/// Release 0.1.0 wrote this version, which differs only in having no `Control::Committed`.
+/// Release 0.1.0 wrote this version, which differs only in having no `ControlRecord::Committed`.
 const VERSION_MIN: u8 = 2;
 
 /// A record of the control stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    /// Whom this member gave its vote.
+    /// This member's vote.
     Vote(Vote),
-    /// The batches that follow, from this index on, are of this leader.
+    /// The batches from this index on were appended by this leader.
     Leader { from: u64, leader: LeaderId },
-    /// The entry at which a leader began.
+    /// The empty entry with which a leader begins its term.
     Blank { log_id: LogId },
-    /// An entry that changes the members.
+    /// A membership entry.
     Members {
         log_id: LogId,
         membership: openraft::Membership<u64, openraft::EmptyNode>,
     },
-    /// Entries from this index on were never committed and are void.
+    /// The entries from this index on were never committed and are discarded.
     Truncate { from: u64 },
-    /// The state was replaced by that of another member.
+    /// A snapshot from another member was installed.
     Installed {
         log_id: LogId,
         membership: StoredMembership,
@@ -41,21 +41,21 @@ pub(crate) enum Control {
     Committed(LogId),
 }
 
-/// What outlives the recycling of journal files.
+/// The Raft state that must survive the recycling of journal files.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Saved {
     pub(crate) vote: Option<Vote>,
-    /// Everything up to here is in the machine's own checkpoints.
+    /// The last entry that the state machine's own checkpoints cover.
     pub(crate) covered: Option<LogId>,
     /// The members as of `covered`.
     pub(crate) membership: StoredMembership,
-    /// Where other leaders began among the batches behind `covered`.
+    /// For the entries after `covered`: the first index of each leader.
     pub(crate) leaders: Vec<(u64, LeaderId)>,
-    /// As in `Control::Behind`.
+    /// As in `ControlRecord::Behind`.
     pub(crate) behind: bool,
 }
 
-/// A record of the control stream that cannot be read.
+/// Why a control record or checkpoint cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlFault {
     #[error("unknown format version {0}")]

@@ -10,8 +10,8 @@ use super::control::{self, Saved};
 use super::types::{LeaderId, LogId, StoredMembership, Vote};
 use crate::group::NodeId;
 
-/// A new node takes a log with fewer entries for a group that has not begun, and would help to found
-/// it a second time.
+/// A new node would treat a log with fewer entries as a group that has not started, and would help
+/// to initialize it a second time.
 const ENTRIES_MIN: u64 = 2;
 
 /// Returns the state of a group whose only member is `node`, and whose log was purged up to

@@ -1,24 +1,24 @@
 //! Stops a member instead of letting a leader overwrite its committed entries.
 //!
 //! Raft never elects a leader that lacks a committed entry, provided that no voter forgets what it
-//! acknowledged. A member that an operator restored from an older copy has forgotten. Together with a
-//! member that was behind, it can elect such a leader, and an intact member would then discard
+//! acknowledged. A member that an operator restored from an older copy has forgotten. Together with
+//! a member that was behind, it can elect such a leader, and an intact member would then discard
 //! confirmed messages as if they had never been committed.
 //!
 //! So each member logs the last entry that it knows to be committed, a few times a second, and
-//! compares what the current leader sends with its own log up to there. Where that part is purged, it
-//! uses the rule that leader ids never decrease along a log.
+//! compares what the current leader sends with its own log up to there. Where that part is purged,
+//! it uses the rule that leader ids never decrease along a log.
 //!
-//! Not detected are: entries committed in the last moment before a crash; a leader that sends only a
-//! snapshot from beyond the committed entry; and histories whose entries have the same ids, because
-//! the restored member let the same node lead the same term twice.
+//! Not detected are: entries committed in the last moment before a crash; a leader that sends only
+//! a snapshot from beyond the committed entry; and histories whose entries have the same ids,
+//! because the restored member let the same node lead the same term twice.
 
 use super::shared::Shared;
 use super::types::{LogId, Vote};
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
 
-/// How the reason begins with which a member stops.
+/// The prefix of the failure reason when a member stops because of divergence.
 pub const DIVERGED: &str = "the cluster's history has diverged";
 
 /// Whether a log that holds `theirs` cannot hold `committed`. `own` is this member's entry at the
@@ -29,16 +29,16 @@ fn excludes(theirs: LogId, committed: LogId, own: impl FnOnce() -> Option<LogId>
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Stops the node if the leader's entries contradict a committed one. Returns whether it did; the
-    /// leader's request must then be dropped.
+    /// Stops the node if the leader's entries contradict a committed one. Returns whether it did;
+    /// the leader's request must then be dropped.
     pub(super) fn stop_if_diverged(
         &self,
         leader: NodeId,
         vote: Vote,
         mut entries: impl Iterator<Item = LogId>,
     ) -> bool {
-        // Read before the vote: whoever committed the entry has been voted for by then. A deposed leader
-        // may well have other entries, and openraft refuses it.
+        // Read before the vote, so that the vote is at least that of the leader that committed the
+        // entry. A deposed leader may well have other entries, and openraft refuses it.
         let Some(committed) = self.log.committed() else {
             return false;
         };

@@ -1,9 +1,14 @@
-//! When this member wants to lead: it has heard of no leader for a while, and a majority of the
-//! members, asked before, has not either.
+//! The election timer, with pre-vote. It replaces openraft's own timer.
 //!
-//! openraft's own timer draws its patience once in a life: two members that drew nearly the same would
-//! outbid each other for ever, and one that was cut off comes back with a term that ends a sound
-//! leader. So elections are begun here. Asking first changes nothing on anybody's disk.
+//! openraft draws its election timeout only once per start, so two members with nearly equal
+//! timeouts could split the vote forever. Also, a partitioned member would keep raising its term
+//! and depose a healthy leader when it returns.
+//!
+//! Here the timeout is drawn anew each time. When a member has had no contact with a leader for
+//! that long, it first sends a *pre-vote*, which changes no term and writes nothing to any disk. A
+//! member grants it only if it has not heard from a leader within the lease either, and the
+//! sender's log is at least as new as its own. The real election starts only if a majority grants
+//! the pre-vote.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -22,17 +27,18 @@ use crate::group::NodeId;
 use crate::links::Kind;
 use crate::machine::SnapshotMachine;
 
-/// How often a member looks whether it has waited long enough.
+/// How often the timer checks for leader contact and for its timeout.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A disk that is slower than an election is given twice the time again and again, up to here.
+/// The timeout doubles after each failed election, at most this many times, in case a disk needs
+/// longer to sync a vote than an election lasts.
 const PATIENCE_DOUBLED_MAX: u32 = 4;
 
-/// What this member heard of a leader, and what it makes of that.
+/// When this member last had contact with a leader.
 #[derive(Default)]
 pub(super) struct Ear(Mutex<Option<Instant>>);
 
 impl Ear {
-    /// A leader has shown itself, or a candidate got this member's vote.
+    /// Records a message from a leader, or a vote that this member granted.
     pub(super) fn hear(&self) {
         *self.0.lock() = Some(Instant::now());
     }
@@ -42,14 +48,14 @@ impl Ear {
     }
 }
 
-/// How long to wait, drawn anew each time.
+/// Draws a new random timeout for each wait.
 struct Patience {
     times: RaftTimes,
     in_vain: u32,
 }
 
 impl Patience {
-    /// For a leader that has fallen silent: longer than its lease.
+    /// The timeout after contact with a leader. It is longer than the leader's lease.
     fn of_follower(&mut self) -> Duration {
         self.in_vain = 0;
         let RaftTimes {
@@ -61,7 +67,7 @@ impl Patience {
         Duration::from_millis(election_ms_max + heartbeat_ms + spread)
     }
 
-    /// Before an election that came to nothing is held again.
+    /// The timeout before a failed election is repeated.
     fn of_candidate(&mut self) -> Duration {
         let RaftTimes {
             election_ms_min,
@@ -74,7 +80,7 @@ impl Patience {
         Duration::from_millis(drawn << doubled)
     }
 
-    /// Before the others are asked again.
+    /// The timeout before a failed pre-vote is repeated.
     fn of_asker(&self) -> Duration {
         let RaftTimes {
             heartbeat_ms,
@@ -85,7 +91,7 @@ impl Patience {
     }
 }
 
-/// Holds elections when they are due, as long as the group lives.
+/// Starts elections when they are due, until the group is dropped.
 pub(super) async fn hold_elections<M: SnapshotMachine>(
     group: Weak<Shared<M>>,
     raft: Raft,
@@ -97,7 +103,8 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
     let mut wait = patience.of_asker();
     let mut look = Instant::now();
     loop {
-        // Patience ends at a moment of its own: members that began together must not ask together.
+        // Wake at the exact timeout too, or members that started together would pre-vote on the
+        // same tick.
         sleep_until(look.min(since + wait)).await;
         let Some(shared) = group.upgrade() else {
             return;
@@ -123,7 +130,7 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
         }
         since = Instant::now();
         let last = shared.log.last_log_id();
-        // Its log may lack the entry that removed it.
+        // Its log may lack the entry that removed it from the group.
         let wanted = shared.members().contains(&shared.links.node().0)
             && shared.may_vote_for(last).await
             && shared.is_wanted(&voters, times).await;
@@ -140,7 +147,7 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Whether a majority would vote for this member.
+    /// Runs a pre-vote. Returns whether a majority would vote for this member.
     async fn is_wanted(self: &Arc<Self>, voters: &BTreeSet<u64>, times: RaftTimes) -> bool {
         let here = self.links.node();
         let Ok(question) = postcard::to_stdvec(&self.log.last_log_id()) else {
@@ -155,7 +162,7 @@ impl<M: SnapshotMachine> Shared<M> {
                 let asking = this.links.call(node, Kind::Ask, this.stream, &question);
                 let answer = timeout(patience, asking).await;
                 let yes = matches!(answer, Ok(Ok(answer)) if answer.first() == Some(&1));
-                // Enough others may have answered.
+                // The receiver is gone if enough others have replied.
                 let _ = answers.send(yes).await;
             });
         }
@@ -170,7 +177,7 @@ impl<M: SnapshotMachine> Shared<M> {
         true
     }
 
-    /// Whether this member would vote for one whose log ends there.
+    /// Returns whether this member grants a pre-vote to one whose log ends at `last`.
     pub(super) fn would_vote_for(&self, last: Option<LogId>) -> bool {
         let leads = self.leading_term().is_some() && self.has_lease();
         let lease = Duration::from_millis(self.lease_ms);

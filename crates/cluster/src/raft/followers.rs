@@ -1,7 +1,13 @@
-//! When each member was last seen to follow this leader.
+//! The leader lease: tracks when each follower last acknowledged this leader.
 //!
-//! openraft tells how long ago that was at its last look, which says nothing after a standstill. These are moments,
-//! so they age by themselves. Knows members and terms; not logs or links.
+//! A follower does not vote for another candidate within the lease time after it has received a
+//! request from its leader, except during a leadership transfer. So while a majority has
+//! acknowledged requests that were *sent* less than the lease time ago, no other leader can have
+//! been elected. Counting from the time of sending keeps this true when a reply is delayed.
+//!
+//! openraft's own metric is the age of the last acknowledgement at the time of its last update,
+//! which is stale after the process was paused. This module stores instants, whose age is always
+//! current.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +16,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// By member, the term and when the last call left that it has accepted. Bounded by the nodes.
+/// For each member, the term and send time of the last request that it acknowledged. Bounded by the
+/// number of nodes.
 #[derive(Clone, Default)]
 pub(super) struct Followers(Arc<Mutex<BTreeMap<u64, (u64, Instant)>>>);
 
@@ -21,7 +28,8 @@ impl Followers {
         *last = (term, sent_at).max(*last);
     }
 
-    /// Whether the leader and those who followed it within the lease are most of the voters.
+    /// Returns whether the leader and the members that acknowledged it within the lease are a
+    /// majority of the voters.
     pub(super) fn are_majority(
         &self,
         voters: &BTreeSet<u64>,

@@ -1,7 +1,8 @@
-//! A member whose majority is gone for good goes on alone, because an operator says so.
+//! Makes this node the only member of a group whose majority is permanently lost, on an operator's
+//! command.
 //!
-//! Consensus has no such step: what the others had and this member had not is lost, and they must not come
-//! back with what they know. So it is taken before the group opens, never by itself.
+//! Raft has no such step. Entries that only the other members had are lost, and those members must
+//! not return with their old state. So this runs only on request, before the group is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,10 +14,10 @@ use super::log::RaftLog;
 use super::types::{Entry, LeaderId, LogId, Vote};
 use crate::group::NodeId;
 
-/// How far the term goes ahead: what the others may have promised each other meanwhile is of the past.
+/// How far the term is raised, so that it exceeds any term that the other members may have reached.
 const TERMS_AHEAD: u64 = 1_000;
 
-/// Makes this node the only member, as of a new last entry. Ends when that is durable.
+/// Appends a membership entry that makes this node the only member, and waits until it is durable.
 pub(super) async fn stand_alone(log: &RaftLog, node: NodeId) -> io::Result<()> {
     let last = log.last_log_id();
     let term = log.vote().map_or(0, |vote| vote.leader_id().get_term()) + TERMS_AHEAD;

@@ -1,7 +1,8 @@
-//! How long a leader that was replaced is waited for. One that lives still applies what it had committed, and knows
-//! more of the batches that it took than anybody else; meanwhile the batches behind them wait.
+//! Decides how long to wait for a replaced leader to report on the batches that were forwarded to
+//! it.
 //!
-//! Knows nodes and times; not batches or links.
+//! If it is alive, it still applies the entries that it committed, and it knows more about those
+//! batches than any other node. Later batches are held during the wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +11,13 @@ use tokio::time::Instant;
 
 use crate::group::NodeId;
 
-/// Silence of one that was voted out, which is probably dead.
+/// How long a leader that was voted out may be silent. It has probably crashed.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
-/// Time for one that said it hands over: it is only busy, or its link would break.
+/// How long to wait for a leader that announced a transfer. If it is silent it is only busy, or its
+/// link would break.
 const PARTING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Both tables say until when, and are bounded by the nodes.
+/// The deadline for each former leader. Both tables are bounded by the number of nodes.
 #[derive(Default)]
 pub(super) struct FormerLeaders {
     replaced: BTreeMap<NodeId, Instant>,
@@ -23,12 +25,12 @@ pub(super) struct FormerLeaders {
 }
 
 impl FormerLeaders {
-    /// The leader says that it hands over.
+    /// Records that the leader announced a transfer.
     pub(super) fn parts(&mut self, node: NodeId, now: Instant) {
         self.parting.insert(node, now + PARTING_TIME_MAX);
     }
 
-    /// Another member leads, or nobody.
+    /// Records that the leader changed to another member or to none.
     pub(super) fn replaced(&mut self, before: Option<NodeId>, by: Option<NodeId>, now: Instant) {
         self.replaced
             .extend(before.map(|before| (before, now + SILENCE_MAX)));
@@ -37,14 +39,14 @@ impl FormerLeaders {
         }
     }
 
-    /// A node has said what became of a batch: it will say more.
+    /// Extends the deadline of a node that reported an outcome, because more are likely to follow.
     pub(super) fn answered(&mut self, node: NodeId, now: Instant) {
         if let Some(until) = self.replaced.get_mut(&node) {
             *until = now + SILENCE_MAX;
         }
     }
 
-    /// Those that are waited for no longer.
+    /// Takes the former leaders whose deadline has passed.
     pub(super) fn take_silent(&mut self, now: Instant) -> Vec<NodeId> {
         self.parting.retain(|_, until| *until > now);
         let is_over =

@@ -1,7 +1,19 @@
-//! The way of a batch to whoever leads: proposed here, sent to another node, or held until somebody leads.
+//! Gets each batch to the leader, in order. A batch is proposed locally if this node leads,
+//! *forwarded* if another node does, and *held* while neither is possible.
 //!
-//! Batches keep their order. All that is unanswered was sent to one leader in one term; what follows waits
-//! until nothing can come back any more.
+//! Batches are numbered in the order of submission. All forwarded batches that await an outcome
+//! were sent to the same leader in the same term. When the leader changes, later batches are held
+//! until each of those has an outcome or is abandoned. An outcome is one of:
+//!
+//! - Committed: the contexts are completed with the leader's result.
+//! - Not the leader: the batch was not appended, so it is held again at its old position. If a
+//!   later batch was accepted meanwhile, it is abandoned instead, because it would be out of order.
+//! - Refused, or none because the link broke or a timeout passed: the batch may or may not commit,
+//!   so it is abandoned and never sent again.
+//!
+//! An abandoned batch can still commit, but not after a later batch of the same node. A leader
+//! accepts a batch only in the term that it was sent for, and reads only the sender's newest stream
+//! (`links::incoming`).
 
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -24,7 +36,7 @@ pub(super) struct Held<C> {
     pub(super) batch: Batch<C>,
 }
 
-/// A batch that another node was asked to propose.
+/// A batch that was sent to the leader and awaits its outcome.
 pub(super) struct Forwarded<C> {
     pub(super) payload: Bytes,
     pub(super) contexts: Vec<C>,
@@ -53,15 +65,15 @@ impl<C> From<Batch<C>> for Source<C> {
     }
 }
 
-/// What the consensus does in the order in which it was asked.
+/// A request to the task that submits proposals to openraft in order.
 pub(super) enum Step {
     Propose(Command),
-    /// Says that everything before is in the log.
+    /// Signals when all earlier proposals are in the log.
     Tell(oneshot::Sender<()>),
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Takes a batch from somebody on this node.
+    /// Submits a batch from a proposer on this node.
     pub(super) fn take(&self, batch: Batch<M::Context>) {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         let mut held = self.held.lock();
@@ -75,7 +87,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// Brings a batch on its way, or back when nobody can take it at the moment.
+    /// Proposes or forwards a batch. Returns it if no leader can take it now.
     fn route(&self, number: u64, batch: Batch<M::Context>) -> Result<(), Batch<M::Context>> {
         let Some((leader, term)) = self.leadership() else {
             return Err(batch);
@@ -116,7 +128,7 @@ impl<M: SnapshotMachine> Shared<M> {
             false => (Kind::Propose, &[][..]),
         };
         let frame = Frame::write_parts(kind, self.stream, number, [head, &batch.payload]);
-        // Under the lock, so that the outcome finds the batch.
+        // Send under the lock, so that the batch is in the table when its outcome arrives.
         if !self.links.send_frame(to, frame) {
             return Err(batch);
         }
@@ -134,7 +146,7 @@ impl<M: SnapshotMachine> Shared<M> {
         Ok(())
     }
 
-    /// Sends on what was held, as far as somebody takes it.
+    /// Routes the held batches in order, until one cannot be routed.
     pub(super) fn release_held(&self) {
         let mut held = self.held.lock();
         while let Some(Held { number, batch }) = held.pop_front() {
@@ -145,9 +157,10 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// A node that leads no more did not take the batch: it goes to the next leader, in its place.
+    /// Holds a batch again, at its old position, after a node that is no longer the leader rejected
+    /// it.
     pub(super) fn hold_again(&self, number: u64) {
-        // First: while the batch is in neither place, later ones would pass it.
+        // Lock this first, or later batches could overtake this one while it is in neither table.
         let mut held = self.held.lock();
         let Some(batch) = self.forwarded.lock().remove(&number) else {
             return;
@@ -166,20 +179,22 @@ impl<M: SnapshotMachine> Shared<M> {
         let place = held.partition_point(|own| own.number < number);
         held.insert(place, Held { number, batch });
         drop(held);
-        // Until it is known who leads now, the same node would be asked again.
+        // Until the new term is known, the batch would only be sent to the same node again.
         if self.leadership().is_some_and(|(_, now)| now != term) {
             self.release_held();
         }
     }
 
-    /// Takes out forwarded batches that their leader has taken, or may have. It may not have led yet when it was first
-    /// asked: those before them that it did not take would come too late, and are refused.
+    /// Removes forwarded batches that the leader has accepted or may have accepted. It may have
+    /// rejected earlier batches because it was not the leader yet. Those are held, but would now be
+    /// out of order, so they are abandoned.
     pub(super) fn end_forwarded(
         &self,
         numbers: impl RangeBounds<u64>,
         which: impl Fn(&Forwarded<M::Context>) -> bool,
     ) -> Vec<Forwarded<M::Context>> {
-        // First: while the later ones are forwarded, those before them are not sent again.
+        // Lock this first. While the later batches are still in `forwarded`, earlier ones are not
+        // sent again.
         let mut held = self.held.lock();
         let ended: Vec<_> = self
             .forwarded
@@ -199,12 +214,13 @@ impl<M: SnapshotMachine> Shared<M> {
         ended.into_iter().map(|(_, batch)| batch).collect()
     }
 
-    /// Nobody will say what became of batches at this node (or at any): they may be committed or not.
+    /// Abandons the batches that were forwarded to this node, or to any if `None`. They may or may
+    /// not be committed.
     pub(super) fn give_up_forwarded(&self, at: Option<NodeId>) {
         self.give_up(|batch| at.is_none_or(|node| node == batch.to));
     }
 
-    /// Waits no longer for leaders of before that are silent.
+    /// Abandons the batches at former leaders whose deadline has passed.
     pub(super) fn give_up_replaced(&self) {
         let silent = self.former.lock().take_silent(Instant::now());
         for node in silent {

@@ -1,13 +1,13 @@
-//! Fuzz harness: sends frames to node 1 of a replica group of three, which runs openraft on a paused
-//! clock and an in-memory disk.
+//! Fuzz harness: sends frames to node 1 of a replica group of three, which runs openraft on a
+//! paused clock and an in-memory disk.
 //!
 //! ```text
 //! input = step*
 //! step  = sender u8 · kind u8 · length u8 · body
 //! ```
 //!
-//! An even sender is node 2 and an odd one node 3. From 128 on, the body is the whole frame. A reply
-//! gets the number of the last call to its sender.
+//! An even sender is node 2 and an odd one node 3. From 128 on, the body is the whole frame. A
+//! reply gets the number of the last call to its sender.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -289,7 +289,7 @@ fn installing() -> Vec<u8> {
     .concat()
 }
 
-/// `leave` is the term whose leader asks the node to succeed it.
+/// `leave` is the term in the transfer permit that the node receives.
 fn leading(leave: u64) -> Vec<u8> {
     let granted = VoteResponse::<u64>::new(Vote::new(2, 1), Some(LogId::default()), true);
     let success = step(

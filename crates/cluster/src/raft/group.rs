@@ -1,7 +1,7 @@
-//! A replica group of several members, as its proposers see it.
+//! [`RaftGroup`], the handle of a replica group with several members.
 //!
-//! Whoever leads proposes; the others hand their batches to the leader and hear from it what became
-//! of them. While nobody leads, batches wait here, and whoever staged them sees that there is no room.
+//! The leader proposes batches itself. Other nodes forward theirs to the leader and get the outcome
+//! from it. While there is no leader, batches are held and `has_capacity` returns false.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -29,7 +29,8 @@ use crate::group::{
 use crate::links::{Kind, Links};
 use crate::machine::{Abandoned, SnapshotMachine};
 
-/// Entries that stay in memory, beyond the journal, for a member that is being sent a snapshot.
+/// The most bytes of entries that are kept in memory, after their journal files are gone, for a
+/// member that is receiving a snapshot.
 const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 
 /// A replica group with members on several nodes.
@@ -46,11 +47,11 @@ impl<M: SnapshotMachine> fmt::Debug for RaftGroup<M> {
 }
 
 impl<M: SnapshotMachine> RaftGroup<M> {
-    /// Opens the group on this node. The machine must have been brought to what its checkpoints cover,
-    /// and no further.
+    /// Opens the group on this node. The state machine must be restored to exactly what its
+    /// checkpoints cover.
     ///
     /// # Errors
-    /// openraft does not start, with its reason.
+    /// The reason why the log could not be written or openraft could not start.
     pub async fn open(
         replayed: ReplayedLog,
         machine: Arc<M>,
@@ -125,39 +126,42 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         Ok(Arc::new(Self { shared }))
     }
 
-    /// See [`Beginning::After`].
+    /// Returns whether this node is an initial member, for [`StartMode::IfInitialMember`].
     pub fn founding(&self) -> &Founding {
         &self.shared.newcomer.founding
     }
 
-    /// Whether the group has begun, as far as that is up to this node. Before, it needs every one of its members.
+    /// Returns whether this node has finished its part in initializing the group. Until then the
+    /// group needs every one of its members.
     pub fn has_begun(&self) -> bool {
         let newcomer = &self.shared.newcomer;
         newcomer.is_behind() || newcomer.may_vote() && self.shared.log.last_index() > 0
     }
 
-    /// The machine of the group.
+    /// Returns the group's state machine.
     pub fn machine(&self) -> &Arc<M> {
         &self.shared.machine
     }
 
-    /// Writes what must outlive journal files that hold entries up to `flushed`. Answers the last
-    /// control record that is in it.
+    /// Writes the Raft state that must outlive the journal files with entries up to `flushed`.
+    /// Returns the index of the last control record that it includes.
     pub fn checkpoint(&self, flushed: u64, out: &mut Vec<u8>) -> Option<u64> {
         let applied = self.shared.applied_index.load(Ordering::Acquire);
         self.shared.log.save(flushed.min(applied), out)
     }
 
-    /// Whether the machine has applied everything up to this index, as far as the log still has it: entries
-    /// that were never committed may have been replaced.
+    /// Returns whether the state machine has applied the log up to this index, or to its end if it
+    /// is shorter. Uncommitted entries may have been truncated.
     pub fn has_applied(&self, index: u64) -> bool {
         let applied = self.shared.applied_index.load(Ordering::Acquire);
         applied >= index.min(self.shared.log.last_index())
     }
 
-    /// The machine's checkpoints up to `flushed` are durable: the log lets go of what they cover.
+    /// Purges the log up to `flushed`. Call it when the state machine's checkpoints up to there are
+    /// durable.
     pub fn covered(&self, flushed: u64) {
-        // Who gets a snapshot needs all that has come since it began, or the next one.
+        // A member that is receiving a snapshot needs all entries since it began, or else another
+        // snapshot.
         if self.shared.sending.try_write().is_err()
             && self.shared.log.bytes() < KEPT_FOR_SNAPSHOT_BYTES_MAX
         {
@@ -178,18 +182,20 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         });
     }
 
-    /// Whether this node leads and its machine knows it.
+    /// Returns whether this node is the leader and its state machine has been told so.
     pub fn is_leading(&self) -> bool {
         self.shared.leading.load(Ordering::Acquire)
     }
 
-    /// Whether this node leads and a majority has said so lately: nobody else does.
+    /// Returns whether this node is the leader and a majority has acknowledged it within the lease,
+    /// so that no other node can be.
     pub fn leads_surely(&self) -> bool {
         self.is_leading() && !self.shared.is_transferring() && self.shared.is_followed()
     }
 
-    /// Who leads, as far as this node knows. Nobody while this node's machine is still letting go: what it does
-    /// until then counts, and the next leader must hear of it.
+    /// Returns the leader, as far as this node knows. Returns `None` while the local state machine
+    /// is stepping down, because what it does until then is valid and must be reported to the next
+    /// leader.
     pub fn leader(&self) -> Option<NodeId> {
         match self.shared.letting_go.load(Ordering::Acquire) {
             true => None,
@@ -197,17 +203,18 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         }
     }
 
-    /// Waits for a change of the leader, or of the members.
+    /// Returns a future that completes when the leader or the membership changes.
     pub fn watch(&self) -> Option<impl Future<Output = ()> + Send + use<M>> {
         let mut metrics = self.shared.raft()?.server_metrics();
         metrics.mark_unchanged();
         Some(async move {
-            // An error means that the group has ended; whoever waits looks and sees.
+            // An error means that the group has stopped, which the caller sees when it checks the
+            // state.
             let _ = metrics.changed().await;
         })
     }
 
-    /// Ends the consensus on this node. What is in flight is abandoned.
+    /// Stops Raft on this node and abandons the batches in flight.
     pub async fn shutdown(&self) {
         self.shared.log.note_committed();
         self.shared.closed.store(true, Ordering::Release);
@@ -288,7 +295,8 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         }
         match self.shared.leader() {
             Some(leader) if leader != self.shared.links.node() => {
-                // The set is for leaders of the release before: this node's may be out of date.
+                // The full set is only for leaders of older releases; this node's copy may be out
+                // of date.
                 let (MemberChange::Add(node) | MemberChange::Remove(node)) = change;
                 if let Ok(body) = postcard::to_stdvec(&(&members, node.0)) {
                     let stream = self.shared.stream;
@@ -310,7 +318,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         match self.shared.leader() {
             Some(leader) if leader != links.node() => {
                 if let Ok(body) = postcard::to_stdvec(&to.0) {
-                    // A leader that cannot be told is as good as one that does not do it.
+                    // A failed send is treated like a leader that ignores the request.
                     links.send(leader, Kind::HandOver, self.shared.stream, 0, &body);
                 }
             }

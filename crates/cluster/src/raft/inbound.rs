@@ -1,4 +1,4 @@
-//! What other members and nodes ask of a group on this node.
+//! Handles the frames that other nodes send to a replica group.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -75,8 +75,8 @@ impl<M: SnapshotMachine> Shared<M> {
         }
         let Some(raft) = self.raft() else { return };
         self.links.runtime().clone().spawn(async move {
-            // A leader of the past is refused, and must hear that: two members that are behind would else each wait for
-            // one who is as new as the other's vote.
+            // A deposed leader must get openraft's refusal. Otherwise two members that are behind
+            // could each wait for a leader whose vote is as high as the other's.
             let is_outvoted = self.log.vote() > Some(request.vote);
             if !is_outvoted && !self.may_follow(request.vote).await {
                 return;
@@ -183,7 +183,7 @@ impl<M: SnapshotMachine> Shared<M> {
         answer.ok()
     }
 
-    /// Another node took a batch and asks this one, as the leader, to propose it.
+    /// Handles a batch that another node forwarded to this one as the leader.
     fn on_propose(self: Arc<Self>, from: NodeId, frame: Frame) {
         let mut asked = self.asked.lock();
         match self.is_transferring() {
@@ -192,14 +192,15 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// Proposes a batch of another node, or tells it that this one does not lead.
+    /// Proposes another node's batch, or replies that this node is not the leader.
     pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
         let number = frame.number;
         let (mut batch, leading) = (&frame.body[..], self.leading_term());
-        // One that was meant for an earlier term may have been given up, and passed through a leader in between.
+        // A batch for an earlier term may have been abandoned, and later batches may have been
+        // committed by another leader since.
         let is_stale = frame.kind == Kind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
         if leading.is_none() || is_stale {
-            // It may know by now who does.
+            // The sender may know the new leader by now.
             return self.tell(from, number, &Outcome::NotTaken);
         }
         if let Err(error) = validation::check_size(batch, self.log.disk().record_bytes_max()) {

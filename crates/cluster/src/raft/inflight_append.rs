@@ -1,8 +1,8 @@
-//! An append that is under way to a member, for as long as the wire takes.
+//! Keeps an `AppendEntries` call alive beyond openraft's timeout.
 //!
-//! openraft waits for one heartbeat's time, then drops the call and makes it again. A member that is far away, or a large
-//! entry, would never be in time; so the call stays here, and its answer is that of the next one like it. Must not know
-//! what the entries say.
+//! openraft waits one heartbeat interval for a reply, then drops the call and repeats it. With a
+//! distant member or a large entry, no reply would ever be in time. So the call is kept here, and
+//! its reply is used for the next matching request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,10 @@ use super::types::{LogId, TypeConfig};
 use crate::group::NodeId;
 use crate::links::{Call, Links, Unreachable};
 
-/// What takes longer than at this rate counts as lost, and is sent again.
+/// A request that takes longer than it would at this rate counts as lost and is sent again.
 const BYTES_A_SECOND_MIN: f64 = (4 << 20) as f64;
-/// An answer that nobody has waited for so long says nothing of the present: the leader may have stood still.
+/// A call that has not been awaited for this long is discarded. The leader may have been paused, so
+/// its reply would be stale.
 const UNHEEDED_MAX: Duration = Duration::from_millis(700);
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -27,7 +28,7 @@ pub(super) struct Appending {
     pub(super) call: Call,
     pub(super) answer: oneshot::Receiver<Bytes>,
     pub(super) since: Instant,
-    /// Of the first request. Later ones with the same number may go further.
+    /// The range of the first request. Later requests with the same call id may have more entries.
     previous: Option<LogId>,
     last: Option<LogId>,
     heeded_at: Instant,
@@ -45,7 +46,8 @@ pub(super) fn last_of(request: &Request) -> Option<LogId> {
 }
 
 impl Appending {
-    /// Goes on with what is under way, if its answer says something of this request; else begins anew.
+    /// Resumes the call in flight if its reply is also valid for this request. Otherwise starts a
+    /// new call.
     pub(super) fn of(
         request: &Request,
         under_way: Option<Self>,
@@ -78,7 +80,8 @@ impl Appending {
         })
     }
 
-    /// A heartbeat always is: the member waits for it.
+    /// Returns whether to send the request now. A heartbeat is always sent, because the member
+    /// expects it.
     pub(super) fn is_to_be_sent(&self) -> bool {
         self.last == self.previous || self.heeded_at >= self.lost_at && self.answer.is_empty()
     }
@@ -87,7 +90,8 @@ impl Appending {
         self.lost_at = self.heeded_at + Duration::from_secs_f64(bytes as f64 / BYTES_A_SECOND_MIN);
     }
 
-    /// What the answer means for this request.
+    /// Translates the reply for this request, which may have more entries than the one that was
+    /// answered.
     pub(super) fn meaning(
         &self,
         answer: AppendEntriesResponse<u64>,

@@ -1,7 +1,8 @@
-//! The log of one replica group: entries in memory as long as no checkpoint covers them, records in
-//! the journal.
+//! The Raft log of one replica group. Entries are written to the journal, and stay in memory until
+//! a checkpoint covers them.
 //!
-//! openraft counts entries from 0, machines and the journal from 1: `index + 1` on every border.
+//! openraft numbers entries from 0, and state machines and the journal from 1. So the *machine
+//! index* of an entry is `index + 1`.
 
 mod disk;
 mod raft_storage;
@@ -24,7 +25,7 @@ pub(crate) use self::state::State;
 use super::control::{self, Control};
 use super::types::{Entry, LogId, StorageError, StoredMembership, Vote};
 
-/// A log, shared by openraft's parts.
+/// A handle to the log, shared by openraft's components.
 #[derive(Clone)]
 pub(crate) struct RaftLog(Arc<Shared>);
 
@@ -33,7 +34,8 @@ struct Shared {
     disk: Arc<dyn LogDisk>,
     notes: Arc<dyn LogNotes>,
     state: Mutex<State>,
-    /// The last entry that the machine has, once there is one. Ends when it fails.
+    /// The last entry that the state machine has applied, once it is attached. The channel closes
+    /// if it fails.
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
     /// Machine index of the last entry that openraft has committed since the start.
     commit_index: AtomicU64,
@@ -56,7 +58,7 @@ impl RaftLog {
         }))
     }
 
-    /// From here on nothing is purged that the machine has not.
+    /// From now on, entries are purged only after the state machine has applied them.
     pub(crate) fn keep_for(&self, applied: watch::Receiver<Option<LogId>>) {
         let set = self.0.applied.set(applied);
         debug_assert!(set.is_ok(), "a log has one machine");
@@ -76,7 +78,7 @@ impl RaftLog {
         last.map_or(0, |last| last.index + 1)
     }
 
-    /// Of all batches in it. Costs a pass over them.
+    /// Returns the bytes of all batches in memory. Takes linear time.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |logged: &Logged| match &logged.entry.payload {
             EntryPayload::Normal(command) => command.payload.len(),
@@ -89,13 +91,13 @@ impl RaftLog {
         &*self.0.disk
     }
 
-    /// Where the batch of an entry lies.
+    /// Returns the journal position of an entry's batch, once it is durable.
     pub(crate) fn position(&self, index: u64) -> Option<Position> {
         self.0.state.lock().get(index).and_then(|logged| logged.at)
     }
 
-    /// Writes the state that outlives journal files whose entries go up to `index`, counted as
-    /// machines count. Answers the last control record that is in it.
+    /// Writes the state that must outlive the journal files with entries up to machine index
+    /// `index`. Returns the index of the last control record that it includes.
     pub(crate) fn save(&self, index: u64, out: &mut Vec<u8>) -> Option<u64> {
         let state = self.0.state.lock();
         match control::write(&state.save(index.checked_sub(1))) {
@@ -108,21 +110,21 @@ impl RaftLog {
         Some(state.control_index)
     }
 
-    /// The entry that `save` would call covered, and the members as of then.
+    /// Returns the entry that `save` would record as covered, and the membership at that entry.
     pub(crate) fn covered(&self, index: u64) -> (Option<LogId>, StoredMembership) {
         let saved = self.0.state.lock().save(index.checked_sub(1));
         (saved.covered, saved.membership)
     }
 
-    /// Notes in the log that the state was replaced.
+    /// Logs that a snapshot was installed.
     pub(crate) async fn installed(
         &self,
         log_id: LogId,
         membership: StoredMembership,
     ) -> Result<(), StorageError> {
-        // First: what is saved once the record is written is taken for having it, and the record goes with
-        // its file. A member that forgot which entries its state stands for would vote for a candidate
-        // without them.
+        // Update the state first. Any checkpoint after the record is written is assumed to include
+        // it, and the record is recycled with its file. A member that forgot which entries its
+        // snapshot covers could vote for a candidate that lacks them.
         let void = {
             let mut state = self.0.state.lock();
             state.purge(log_id);
@@ -136,7 +138,7 @@ impl RaftLog {
             .map_err(|error| StorageIOError::write_snapshot(None, &error).into())
     }
 
-    /// Notes whether this member is behind; ends when that is durable.
+    /// Logs whether this member is behind, and waits until that is durable.
     pub(crate) async fn set_behind(&self, behind: bool) -> io::Result<()> {
         self.0.state.lock().behind = behind;
         self.write_control(&Control::Behind(behind), None).await
@@ -163,7 +165,7 @@ impl RaftLog {
         logged.max(self.0.commit_index.load(Ordering::Relaxed))
     }
 
-    /// Logs how far the entries are committed, if that has changed. Nothing waits for the record.
+    /// Logs the commit index if it has advanced. Nothing waits for the record.
     pub(super) fn note_committed(&self) {
         let committed = self.committed();
         let mut state = self.0.state.lock();
@@ -177,7 +179,7 @@ impl RaftLog {
         }
     }
 
-    /// Whether nothing was ever written.
+    /// Returns whether the log has neither a vote nor an entry.
     pub(crate) fn is_blank(&self) -> bool {
         let state = self.0.state.lock();
         state.vote.is_none() && state.last_log_id().is_none()
@@ -196,7 +198,7 @@ impl RaftLog {
         let (done, durable) = oneshot::channel();
         let appended = self.append_control(&mut self.0.state.lock(), record, entry_index, {
             Box::new(move |result| {
-                // Whoever waited may be gone with the node.
+                // The receiver may be gone if the node is stopping.
                 let _ = done.send(result.map(|_| ()));
             })
         });
@@ -232,7 +234,7 @@ impl RaftLog {
         let (done, durable) = oneshot::channel();
         let appended = self.append_entry(&mut self.0.state.lock(), entry, {
             Box::new(move |result| {
-                // Whoever waited may be gone with the node.
+                // The receiver may be gone if the node is stopping.
                 let _ = done.send(result.map(|_| ()));
             })
         });
@@ -288,7 +290,7 @@ impl RaftLog {
         Ok(())
     }
 
-    /// A batch is durable.
+    /// Records the position of a batch that has become durable.
     fn landed(&self, log_id: LogId, at: Position) {
         let mut state = self.0.state.lock();
         let first = state.first_index();
@@ -310,7 +312,7 @@ impl RaftLog {
             Bound::Excluded(before) => before + 1,
             Bound::Unbounded => 0,
         };
-        // Entries that are gone are no reason to answer with later ones.
+        // If the start of the range is purged, return nothing rather than later entries.
         let Some(skip) = from.checked_sub(first) else {
             return Vec::new();
         };

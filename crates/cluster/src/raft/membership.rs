@@ -1,7 +1,7 @@
-//! A leader changes the members of its group, one change at a time.
+//! Membership changes, which the leader makes one at a time.
 //!
-//! A new member counts for the majority only once it has caught up: else nothing might be committed until then. Must not
-//! know why members change.
+//! A new member is added as a learner and becomes a voter only once it has caught up. Otherwise the
+//! group might be unable to commit anything until then.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,12 +16,13 @@ use super::types::Raft;
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
 
-/// How long a new member may take to catch up before others may be tried.
+/// How long a new member may take to catch up before the change is given up.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3_600);
 const CATCH_UP_LOOK: Duration = Duration::from_millis(10);
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Changes the members, as the leader.
+    /// Starts a change to these voters, unless a change is in progress. Only the leader can do
+    /// this.
     pub(super) fn set_members(self: &Arc<Self>, members: BTreeSet<u64>) {
         let (Some(raft), this) = (self.raft(), Arc::clone(self)) else {
             return;
@@ -40,7 +41,8 @@ impl<M: SnapshotMachine> Shared<M> {
         });
     }
 
-    /// Puts one node in or takes it out, by whether it is among those wanted. All others stay as they are.
+    /// Adds or removes one node, depending on whether it is in `wanted`. The other members do not
+    /// change.
     pub(super) fn set_member(self: &Arc<Self>, node: u64, wanted: &BTreeSet<u64>) {
         let mut members = self.members();
         let changes = match wanted.contains(&node) {
@@ -52,7 +54,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// A change has two steps, and the leader that began it may not have lived to the second.
+    /// Completes a joint consensus that an earlier leader began and did not finish.
     pub(super) fn finish_change(self: &Arc<Self>, raft: &Raft) {
         let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
         if let [_, next] = &members.membership().get_joint_config()[..]
@@ -76,9 +78,10 @@ impl<M: SnapshotMachine> Shared<M> {
         change(ChangeMembers::ReplaceAllVoters(members)).await
     }
 
-    /// Sends the node all that there is up to now; answers whether it has arrived.
+    /// Adds the node as a learner and waits until it has the log up to now. Returns whether it
+    /// caught up.
     async fn teach(&self, raft: &Raft, node: u64) -> Result<bool, String> {
-        // openraft's own wait is for a lag that has no bound here.
+        // openraft's own wait uses `replication_lag_threshold`, which is unlimited here.
         let added = raft.add_learner(node, EmptyNode {}, false).await;
         let wanted = Some(added.map_err(|error| error.to_string())?.log_id);
         let has = || {

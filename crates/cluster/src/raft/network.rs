@@ -1,4 +1,5 @@
-//! The calls of one group to its other members, over the links.
+//! Implements openraft's network on the links: sends a group's requests and snapshots to its other
+//! members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,18 +29,21 @@ use crate::links::{Kind, Links, Skill};
 
 /// Chunks of a snapshot that are read ahead of the link.
 const CHUNKS_AHEAD: usize = 4;
-/// How long to wait when the link takes no more.
+/// How long to wait before retrying when the link is full.
 const LINK_FULL_PAUSE: Duration = Duration::from_millis(2);
-/// How often a member is asked what has become of a snapshot. It may install for long, or have started anew.
+/// How often the end of a snapshot is resent until the member replies. It may take long to install
+/// the snapshot, or may have restarted.
 const REMIND_EVERY: Duration = Duration::from_millis(500);
-/// The same for one of the release before, which answers that it has none.
+/// The same for a member of an older release, which replies to a repeated end that it has no
+/// snapshot.
 const REMIND_OLDER_AFTER: Duration = Duration::from_secs(30);
-/// A snapshot leaves the link to others while so much waits: heartbeats of all groups go the same way.
+/// A snapshot pauses while this much is queued on the link, because the heartbeats of all groups
+/// share it.
 const LINK_BYTES_MAX: usize = 4 << 20;
 /// How soon a member that cannot be reached is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// Held for reading by whoever sends a snapshot.
+/// Held for reading by each task that is sending a snapshot.
 pub(super) type Sending = Arc<RwLock<()>>;
 
 #[derive(Clone)]
@@ -51,7 +55,7 @@ pub(super) struct Network {
     pub(super) sending: Sending,
 }
 
-/// The way to one member.
+/// The client for one other member.
 pub(super) struct Member {
     links: Arc<Links>,
     stream: StreamId,
@@ -70,7 +74,8 @@ pub(super) enum SnapshotPiece {
         vote: Vote,
         meta: SnapshotMeta,
     },
-    /// Numbered from 0: a link may lose or swap frames, and half a state is none.
+    /// Chunks are numbered from 0, because a link may lose or reorder frames and a partial snapshot
+    /// is useless.
     Chunk {
         number: u64,
         bytes: Bytes,

@@ -1,4 +1,8 @@
-//! A group in the eyes of a node that is no member: it hears no heartbeats, so leaders show themselves.
+//! A replica group on a node that is not a member.
+//!
+//! Such a node receives no heartbeats, so the leader periodically sends it an *announcement* with
+//! the term, the members and the commit index. The node uses that to forward batches and, if it was
+//! removed from the group, to resolve the last entries of its log.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -15,19 +19,20 @@ use crate::group::NodeId;
 use crate::links::Kind;
 use crate::machine::SnapshotMachine;
 
-/// How long a leader is believed to lead after it has shown itself.
+/// How long an announcement is valid.
 const BELIEVED_FOR: Duration = Duration::from_secs(2);
-/// Longer than that: whoever was shown to be outside has not become a member since.
+/// Longer than `ANNOUNCEMENT_TTL`. So a node that has a valid announcement, and has had no Raft
+/// message for this long, has not become a member since.
 const LEFT_ALONE_AFTER: Duration = Duration::from_secs(3);
 
-/// What a leader shows.
+/// What a leader announces to non-members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Shown {
     pub(super) term: u64,
     pub(super) members: BTreeSet<u64>,
 }
 
-/// Who leads a group and is in it, as far as an outsider knows.
+/// The leader and members of a group, according to a valid announcement.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Believed {
     pub(super) leader: NodeId,
@@ -36,14 +41,14 @@ pub(super) struct Believed {
     pub(super) members: BTreeSet<u64>,
 }
 
-/// What a node was shown last.
+/// The last announcement that this node received.
 #[derive(Default)]
 pub(super) struct Outside(Mutex<Option<Heard>>);
 
 struct Heard {
     leader: NodeId,
     shown: Shown,
-    /// As far as the leader has said; those of the release before do not.
+    /// The leader's commit index. Older releases do not send it.
     committed: Option<LogId>,
     at: Instant,
 }
@@ -51,7 +56,7 @@ struct Heard {
 impl Outside {
     pub(super) fn hear(&self, leader: NodeId, shown: Shown, committed: Option<LogId>) {
         let mut heard = self.0.lock();
-        // One that was outvoted may not know it yet.
+        // Ignore a deposed leader that does not know yet that it was replaced.
         if heard
             .as_ref()
             .is_none_or(|last| last.shown.term <= shown.term)
@@ -66,8 +71,8 @@ impl Outside {
         }
     }
 
-    /// The leader that says lately, in this term or a later one, that this node is no member. One
-    /// that was removed may not have got the entry that says so.
+    /// Returns the leader that recently announced, in this term or a later one, that this node is
+    /// not a member. A removed node may never have received the entry that removed it.
     pub(super) fn leader(&self, term: u64) -> Option<Believed> {
         let heard = self.0.lock();
         let believed = heard
@@ -81,7 +86,7 @@ impl Outside {
         })
     }
 
-    /// The members, as of the last time that anybody showed itself.
+    /// Returns the members in the last announcement, however old it is.
     pub(super) fn last_members(&self) -> BTreeSet<u64> {
         let heard = self.0.lock();
         heard
@@ -91,9 +96,10 @@ impl Outside {
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// openraft tells a member that was removed no more what has become of its last entries, and as long as they are not
-    /// applied their journal file cannot go. It applies those that it is sure of. The rest it drops, for the others have all that
-    /// counts, and has no say until it has caught up again.
+    /// Resolves the unapplied entries of a removed member. openraft no longer tells it whether they
+    /// were committed, and their journal file cannot be recycled until they are applied. It applies
+    /// those that it knows to be committed and drops the rest, since the members have all committed
+    /// entries. It then counts as behind, and does not vote until it has caught up again.
     pub(super) async fn end_tail_if_removed(&self, raft: &Raft) {
         let applied = self.applied_index.load(Ordering::Acquire);
         if applied >= self.log.last_index() {
@@ -111,18 +117,19 @@ impl<M: SnapshotMachine> Shared<M> {
             };
             raft.append_entries(request).await.is_ok()
         };
-        // One that is being added is outside as well, but is spoken to.
+        // A learner is not a member either, but it receives Raft messages.
         let is_left_alone = || {
             self.ear
                 .heard()
                 .is_none_or(|at| at.elapsed() > LEFT_ALONE_AFTER)
         };
-        // First: openraft counts on all that it has taken from this leader, and only what is committed is safe from the cut.
+        // Check this first. openraft relies on all entries that it accepted from this leader, and
+        // only committed ones are safe from truncation.
         if shown.committed < self.log.last_log_id() || !heartbeat(None).await || !is_left_alone() {
             return;
         }
         if !self.newcomer.is_behind() {
-            // Takes its time: the next look decides anew.
+            // This takes a while, so the next poll checks the conditions again.
             return self.fall_behind("this member was removed").await;
         }
         // Committed entries must be applied before the log is truncated. After a restart, openraft
@@ -139,12 +146,14 @@ impl<M: SnapshotMachine> Shared<M> {
             heartbeat(committed).await;
             return;
         }
-        // The log is cut where a leader has another entry, and no leader ever had this one.
+        // openraft truncates the log at a conflicting entry, and no leader ever had this log id.
         heartbeat(Some(LogId::new(LeaderId::new(0, u64::MAX), applied))).await;
     }
 
-    /// Members that did not hear of their removal may have held elections among themselves. They believe no leader of an
-    /// earlier term, and none asks them for theirs. So it is made to vote for nobody in that term, and the next one is later.
+    /// Forces a new term if the announcing leader's term is lower than this node's. Members that
+    /// missed their removal may have raised their terms in elections among themselves. They then
+    /// reject the leader, which never asks for their term. A vote request for a nonexistent node in
+    /// this term makes it step down, so that the next leader has a higher term.
     pub(super) fn end_past_term(&self, leader: NodeId, shown: &Shown) {
         let (term, nobody) = (self.term(), u64::MAX);
         let request = VoteRequest::new(
@@ -159,7 +168,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// Shows the leader to the nodes that are no members.
+    /// If this node is the leader, sends an announcement to the nodes that are not members.
     pub(super) fn show_outside(&self) {
         let Some(term) = self.leading_term() else {
             return;
@@ -177,7 +186,7 @@ impl<M: SnapshotMachine> Shared<M> {
         let committed = self.applied_in(term);
         if let Ok(body) = postcard::to_stdvec(&(Shown { term, members }, committed)) {
             for node in outside {
-                // One that is away is shown the next one.
+                // An unreachable node gets the next announcement.
                 let _ = self.links.send(node, Kind::Leading, self.stream, 0, &body);
             }
         }

@@ -3,20 +3,21 @@
 use super::bootstrap::Founding;
 use crate::group::NodeId;
 
-/// How patient the members of a group are with each other.
+/// The heartbeat interval and election timeouts of a group.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftTimes {
-    /// A leader shows itself this often.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// A member that hears nothing for a time between these two wants to lead.
+    /// The lower bound of the randomized election timeout.
     pub election_ms_min: u64,
-    /// See `election_ms_min`.
+    /// The upper bound of the randomized election timeout, and the length of the leader lease.
     pub election_ms_max: u64,
 }
 
 impl Default for RaftTimes {
-    /// A dead leader is replaced within two seconds, and a sync of half a second is no death: a
-    /// member waits for the longest of these times and then for one between the two.
+    /// A dead leader is replaced within two seconds, and a sync of half a second causes no
+    /// election. A follower waits for `election_ms_max` and one heartbeat, plus a random time of up
+    /// to the difference between the two bounds.
     fn default() -> Self {
         Self {
             heartbeat_ms: 200,
@@ -26,14 +27,16 @@ impl Default for RaftTimes {
     }
 }
 
-/// With whom a node takes part in a group.
+/// How a group determines its members when it is opened.
 #[derive(Debug, Clone, Copy)]
 pub enum Beginning<'a> {
-    /// With the members that the log names. A group that nobody knows yet begins with these, which must
-    /// be the same on each of them.
+    /// Use the members in the log. A new group is initialized with the given ones, which must be
+    /// the same on each of them.
     With(&'a [NodeId]),
-    /// The same, but the group begins with this node only if that other one did.
+    /// The same, but this node initializes the group only if it was an initial member of the group
+    /// that the flag comes from.
     After(&'a Founding, &'a [NodeId]),
-    /// The other members are gone for good, and this node goes on without them. Loses what only they had.
+    /// The other members are permanently lost, and this node continues as the only one. Entries
+    /// that only they had are lost.
     Alone,
 }

@@ -1,4 +1,4 @@
-//! A batch on its way: who proposed it, until the entry is applied or refused.
+//! Tracks who proposed a batch until its entry is applied or refused, and reports the outcome.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -11,15 +11,15 @@ use crate::group::NodeId;
 use crate::links::Kind;
 use crate::machine::{Abandoned, SnapshotMachine};
 
-/// Who wants to know.
+/// Who awaits the outcome of a proposal.
 pub(super) enum Source<C> {
-    /// Somebody on this node.
+    /// A proposer on this node.
     Here { payload: Bytes, contexts: Vec<C> },
-    /// Another node, which calls the batch by this number.
+    /// Another node, which identifies the batch by this number.
     Node { node: NodeId, number: u64 },
 }
 
-/// Ends exactly once: applied, refused, or dropped with the group.
+/// A proposal that ends exactly once: it is applied, refused, or dropped with the group.
 pub(super) struct Pending<M: SnapshotMachine> {
     group: Weak<Shared<M>>,
     source: Mutex<Option<Source<M::Context>>>,
@@ -33,14 +33,14 @@ impl<M: SnapshotMachine> Pending<M> {
         }
     }
 
-    /// Takes the source: whoever has it brings the proposal to its end.
+    /// Takes the proposer. The caller must then report the outcome to it.
     pub(super) fn take(&self) -> Option<Source<M::Context>> {
         self.source.lock().take()
     }
 }
 
 impl<M: SnapshotMachine> Drop for Pending<M> {
-    /// The entry left the log, or never came into it.
+    /// Refuses the proposal if its entry was removed from the log unapplied, or never appended.
     fn drop(&mut self) {
         if let (Some(group), Some(source)) = (self.group.upgrade(), self.take()) {
             group.refuse(source, Abandoned::LeadershipLost);
@@ -48,12 +48,12 @@ impl<M: SnapshotMachine> Drop for Pending<M> {
     }
 }
 
-/// What a node is told about a batch that it asked the leader to propose.
+/// The leader's reply to a forwarded batch.
 ///
 /// ```text
 /// outcome = 0                  refused
 ///         | 1 · answer         committed
-///         | 2                  not taken: another member is about to lead
+///         | 2                  not appended: the receiver does not lead in that term
 /// ```
 pub(super) enum Outcome {
     Refused,
@@ -85,7 +85,7 @@ impl Outcome {
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// A proposal came to nothing.
+    /// Reports to its proposer that a proposal has failed.
     pub(super) fn refuse(&self, source: Source<M::Context>, why: Abandoned) {
         match source {
             Source::Here { payload, contexts } => {
@@ -97,7 +97,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// Tells another node what became of its batch.
+    /// Sends another node the outcome of its batch.
     pub(super) fn tell(&self, node: NodeId, number: u64, outcome: &Outcome) {
         let body = outcome.write();
         self.links

@@ -1,7 +1,7 @@
-//! A group's log after a restart: read back record by record, then opened.
+//! Rebuilds a group's Raft log after a restart, from its checkpoint and its journal records.
 //!
-//! Entries that were written but perhaps never committed come back as entries of the log, not of the
-//! machine: the group applies them once a leader says so.
+//! The entries may not be committed, so they are restored only to the log. The group applies them
+//! once a leader reports them as committed.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use super::control::{self, Control, Saved};
 use super::log::State;
 use super::types::{Command, Entry, LeaderId, LogId, StoredMembership};
 
-/// A group's records do not fit together.
+/// Why a group's log cannot be rebuilt.
 #[derive(Debug, Error)]
 pub enum LogFault {
     /// The saved state or a control record cannot be read.
@@ -22,10 +22,10 @@ pub enum LogFault {
     Unreadable {
         /// The group's stream.
         stream: StreamId,
-        /// What is wrong.
+        /// The decoding error.
         why: String,
     },
-    /// A batch lies in the stream although nobody led the group: a single node wrote it.
+    /// The stream has a batch but no leader, so a standalone node wrote it.
     #[error("stream {stream} was written by a standalone node")]
     NotReplicated {
         /// The group's stream.
@@ -33,18 +33,18 @@ pub enum LogFault {
     },
 }
 
-/// The log of one group while it is read back.
+/// The log of one group while it is being replayed.
 pub struct ReplayedLog {
     stream: StreamId,
     state: State,
-    /// Whose batches follow; `None` until a control record says so.
+    /// The leader of the following batches; `None` until a control record names one.
     leader: Option<LeaderId>,
     saved_leaders: Vec<(u64, LeaderId)>,
     pub(super) is_restored: bool,
 }
 
 impl ReplayedLog {
-    /// Begins with the saved state, if there is one.
+    /// Starts from the group's checkpoint, if there is one.
     pub fn new(stream: StreamId, saved: Option<&[u8]>) -> Result<Self, LogFault> {
         let saved: Saved = match saved {
             Some(bytes) => control::read(bytes).map_err(|fault| LogFault::Unreadable {
@@ -73,22 +73,22 @@ impl ReplayedLog {
         })
     }
 
-    /// Machine index up to which the machine's own checkpoints go.
+    /// Returns the machine index that the state machine's own checkpoints cover.
     pub fn covered(&self) -> u64 {
         self.state.purged.map_or(0, |covered| covered.index + 1)
     }
 
-    /// Machine index of the last entry so far.
+    /// Returns the machine index of the last entry so far.
     pub fn last_index(&self) -> u64 {
         self.state.last_log_id().map_or(0, |last| last.index + 1)
     }
 
-    /// Whether the consensus has written anything since the saved state.
+    /// Returns whether any control record was written since the checkpoint.
     pub fn has_control_records(&self) -> bool {
         self.state.control_index > 0
     }
 
-    /// Takes a record of the group's own stream.
+    /// Replays a record of the group's own stream.
     pub fn batch(&mut self, index: u64, payload: Bytes, at: Position) -> Result<(), LogFault> {
         if index <= self.covered() {
             return Ok(());
@@ -105,7 +105,7 @@ impl ReplayedLog {
         Ok(())
     }
 
-    /// Takes a record of the control stream. Answers the machine index of its entry, if it is one.
+    /// Replays a record of the control stream. If it is an entry, returns its machine index.
     pub fn control(&mut self, index: u64, record: &[u8]) -> Result<Option<u64>, LogFault> {
         self.state.control_index = self.state.control_index.max(index);
         let record: Control = control::read(record).map_err(|fault| LogFault::Unreadable {
@@ -113,7 +113,7 @@ impl ReplayedLog {
             why: fault.to_string(),
         })?;
         match record {
-            // The saved vote may be younger than this record.
+            // The vote in the checkpoint may be newer than this record.
             Control::Vote(vote) if Some(vote) >= self.state.vote => self.state.vote = Some(vote),
             Control::Vote(_) => {}
             Control::Leader { leader, .. } => self.leader = Some(leader),
@@ -135,13 +135,13 @@ impl ReplayedLog {
         Ok(None)
     }
 
-    /// Says that this log may lack entries and votes that the member had acknowledged. The member
-    /// then takes part like one that lost its disk: it votes once it has caught up.
+    /// Marks the log as possibly lacking entries and votes that the member had acknowledged. The
+    /// member is then treated like one that lost its disk: it votes once it has caught up.
     pub fn mark_restored(&mut self) {
         self.is_restored = true;
     }
 
-    /// Continues the numbers of control records after this one.
+    /// Makes new control records continue after this index.
     pub fn continue_control(&mut self, last_index: u64) {
         self.state.control_index = self.state.control_index.max(last_index);
     }

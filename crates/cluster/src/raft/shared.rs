@@ -39,35 +39,36 @@ pub(super) struct Shared<M: SnapshotMachine> {
     pub(super) raft: OnceLock<Raft>,
     pub(super) proposals: OnceLock<mpsc::UnboundedSender<Step>>,
     pub(super) standing: Mutex<Standing>,
-    /// Copy of the standing, to be read without its lock.
+    /// A copy of `machine_role.leading` that can be read without the lock.
     pub(super) leading: AtomicBool,
-    /// Whether this node leads no more and its machine is still being told.
+    /// Whether this node is no longer the leader and its state machine is still stepping down.
     pub(super) letting_go: AtomicBool,
-    /// Without word from a majority for so long, another member may lead already.
+    /// The leader lease. After this long without replies from a majority, another member may be the
+    /// leader.
     pub(super) lease_ms: u64,
     pub(super) ear: Ear,
     pub(super) outside: Outside,
     pub(super) newcomer: Newcomer,
     pub(super) closed: AtomicBool,
-    /// Whether leadership is on its way to another member: nothing is proposed meanwhile.
+    /// Whether a leadership transfer is in progress. Nothing is proposed meanwhile.
     pub(super) transferring: AtomicBool,
     pub(super) leave: Leave,
     pub(super) followers: Followers,
-    /// Whether a change of the members is under way: one at a time.
+    /// Whether a membership change is in progress. Only one runs at a time.
     pub(super) changing_members: AtomicBool,
-    /// Whether a removal has been asked for meanwhile: it does not wait until a new member has caught up.
+    /// Whether a removal was requested during that change. It aborts the wait for a new member to
+    /// catch up.
     pub(super) removal_waits: AtomicBool,
     pub(super) in_flight: AtomicUsize,
     pub(super) applied_index: AtomicU64,
-    /// Machine index up to which the machine's checkpoints go.
+    /// The machine index that the state machine's checkpoints cover.
     pub(super) covered: AtomicU64,
-    /// Batches that nobody can take at the moment, in their order. Bounded by the proposer (see
-    /// `Staging`).
+    /// Batches that no leader can take now, in order. Bounded by the proposer (see `Staging`).
     pub(super) held: Mutex<VecDeque<Held<M::Context>>>,
-    /// Batches at the leader, by their numbers.
+    /// Batches that were forwarded to the leader, by number.
     pub(super) forwarded: Mutex<BTreeMap<u64, Forwarded<M::Context>>>,
     pub(super) former: Mutex<FormerLeaders>,
-    /// Batches that came from other nodes while leadership was on its way. Bounded by their proposers.
+    /// Batches that other nodes forwarded during a leadership transfer. Bounded by their proposers.
     pub(super) asked: Mutex<Vec<(NodeId, Frame)>>,
     pub(super) arriving: Arriving,
     pub(super) sending: Sending,
@@ -79,15 +80,16 @@ impl<M: SnapshotMachine> Shared<M> {
         let config = Config {
             cluster_name: format!("group-{}", self.stream.0),
             heartbeat_interval: times.heartbeat_ms,
-            // What openraft draws between these goes unused: elections are begun by `election`. The
-            // one is how long a vote may take, the other the lease of a leader.
+            // openraft's random timeout is unused, because `election` starts the elections. It
+            // still uses the minimum as the timeout of a vote request and the maximum as the leader
+            // lease.
             enable_elect: false,
             election_timeout_min: times.election_ms_max - 1,
             election_timeout_max: times.election_ms_max,
             install_snapshot_timeout: 60_000,
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: 0,
-            // A member is fed entries as long as the log has them.
+            // A member gets entries instead of a snapshot as long as the log has them.
             replication_lag_threshold: u64::MAX,
             ..Config::default()
         };
@@ -124,14 +126,14 @@ impl<M: SnapshotMachine> Shared<M> {
         let members: BTreeSet<u64> = members.iter().map(|node| node.0).collect();
         match raft.initialize(members).await {
             Ok(()) => Ok(()),
-            // The others were faster: their first entries are here already.
+            // Another member initialized the group first, and its entries have already arrived.
             Err(error) if self.log.last_index() > 0 => {
                 tracing::debug!(%error, "replica group was already initialized by another node");
                 Ok(())
             }
             Err(error) => match raft.is_initialized().await {
                 Ok(true) => Ok(()),
-                // Somebody asked for a vote first: it will send its entries.
+                // A candidate asked for a vote first, and will send its entries.
                 _ if raft.metrics().borrow().current_term > 0 => Ok(()),
                 _ => Err(error.to_string()),
             },
@@ -142,7 +144,7 @@ impl<M: SnapshotMachine> Shared<M> {
         self.raft.get().cloned()
     }
 
-    /// The term in which this node leads, as the consensus sees it.
+    /// Returns the term in which this node is the leader, according to openraft.
     pub(super) fn leading_term(&self) -> Option<u64> {
         let metrics = self.raft.get()?.server_metrics();
         let metrics = metrics.borrow();
@@ -157,13 +159,15 @@ impl<M: SnapshotMachine> Shared<M> {
         metrics.borrow().vote.leader_id().get_term()
     }
 
-    /// The last entry that is applied here, if it is of this term. Then so is all that earlier terms have committed.
+    /// Returns the last applied entry if it is of this term. Then everything that earlier terms
+    /// committed is applied too.
     pub(super) fn applied_in(&self, term: u64) -> Option<LogId> {
         let applied = self.raft.get()?.data_metrics().borrow().last_applied;
         applied.filter(|last| last.leader_id.term == term)
     }
 
-    /// Whether a majority has answered this leader lately. The others elect nobody before.
+    /// Returns whether a majority has replied to this leader within the lease, according to
+    /// openraft's metrics. The others elect no leader before the lease expires.
     pub(super) fn has_lease(&self) -> bool {
         let Some(raft) = self.raft.get() else {
             return false;
@@ -172,7 +176,7 @@ impl<M: SnapshotMachine> Shared<M> {
         silent_ms.is_none_or(|ms| ms < self.lease_ms)
     }
 
-    /// As `has_lease`, at this very moment.
+    /// As `has_lease`, but exact at the time of the call. See `followers`.
     pub(super) fn is_followed(&self) -> bool {
         let (Some(raft), Some(term)) = (self.raft.get(), self.leading_term()) else {
             return false;
@@ -182,7 +186,7 @@ impl<M: SnapshotMachine> Shared<M> {
             (self.links.node().0, term),
             Duration::from_millis(self.lease_ms),
         );
-        // While the members change there are two sets of them.
+        // During a membership change, both voter sets need a majority.
         let mut sets = members.membership().get_joint_config().iter();
         sets.all(|voters| self.followers.are_majority(voters, leader, lease))
     }
@@ -191,7 +195,7 @@ impl<M: SnapshotMachine> Shared<M> {
         self.leadership().map(|(leader, _)| leader)
     }
 
-    /// Who leads, and in which term.
+    /// Returns the leader and its term.
     pub(super) fn leadership(&self) -> Option<(NodeId, u64)> {
         let metrics = self.raft.get()?.server_metrics();
         let (leader, term) = {
@@ -208,7 +212,7 @@ impl<M: SnapshotMachine> Shared<M> {
         if let Some(proposals) = self.proposals.get()
             && let Err(unsent) = proposals.send(step)
         {
-            // Dropping it tells its source, which must not happen under the caller's locks.
+            // Dropping it notifies its proposer, which must not happen under the caller's locks.
             self.links.runtime().spawn(async move { drop(unsent) });
         }
     }
@@ -227,7 +231,8 @@ impl<M: SnapshotMachine> Shared<M> {
         let metrics = raft.server_metrics();
         let own = Arc::clone(&metrics.borrow().membership_config);
         let known: BTreeSet<u64> = own.membership().voter_ids().collect();
-        // It may have been taken in since.
+        // Use the announcement only if it is not older than the log: this node may have been added
+        // since.
         if let Some(believed) = self.outside.leader(self.term())
             && believed
                 .committed

@@ -1,5 +1,5 @@
-//! Snapshots on their way to this member. They may be larger than its memory, and half of one is none: each is spooled
-//! until it is whole. Knows chunks as bytes.
+//! Receives snapshots. One may be larger than this member's memory, and a partial one is useless,
+//! so each is spooled to scratch storage until it is complete.
 
 use std::collections::HashMap;
 use std::io;
@@ -11,13 +11,13 @@ use super::types::{SnapshotMeta, Vote};
 use crate::group::NodeId;
 use crate::machine::Scratch;
 
-/// Snapshots that arrive at once; more are refused, and come again.
+/// The most snapshots that are received at once. Others are refused, and their senders retry.
 const ARRIVING_MAX: usize = 2;
 
-/// The sender of a snapshot, and the number of its call.
+/// The sender of a snapshot, and the id of its call.
 type Key = (NodeId, u64);
 
-/// Chunks, one behind the other.
+/// The chunks of a snapshot, stored consecutively.
 pub(crate) struct Spool {
     scratch: Box<dyn Scratch>,
     lengths: Vec<usize>,
@@ -65,13 +65,13 @@ pub(super) struct Parts {
     pub(super) chunks: Spool,
 }
 
-/// What the end of a snapshot finds.
+/// The state of a snapshot when its end arrives.
 pub(super) enum Arrived {
-    /// It is to be installed, and `Arriving::installed` told.
+    /// It is complete. The caller installs it and then calls `IncomingSnapshots::installed`.
     Whole(Box<Parts>),
-    /// Its sender asks again.
+    /// It is already being installed; the sender repeated the end.
     BeingInstalled,
-    /// Something is missing, or another one is being installed.
+    /// Chunks are missing, or another snapshot is being installed.
     InVain,
 }
 
@@ -86,7 +86,7 @@ struct State {
 
 impl Arriving {
     pub(super) fn begin(&self, key: Key, parts: Parts) {
-        // A sender that began again has given up what it sent before.
+        // A sender that starts again has abandoned its earlier snapshot.
         self.forget(key.0);
         let mut state = self.0.lock();
         if state.begun.len() < ARRIVING_MAX {
@@ -94,7 +94,8 @@ impl Arriving {
         }
     }
 
-    /// A chunk that is not the next one ends the snapshot: something between was lost. So does a fault.
+    /// Stores the next chunk. A chunk out of sequence means that one was lost, and discards the
+    /// snapshot. So does a write error.
     pub(super) fn chunk(&self, key: Key, number: u64, chunk: &[u8]) -> io::Result<()> {
         let mut state = self.0.lock();
         if let Some(mut parts) = state.begun.remove(&key)
@@ -118,7 +119,7 @@ impl Arriving {
         }
     }
 
-    /// For better or worse.
+    /// Records that the installation has ended, whether or not it succeeded.
     pub(super) fn installed(&self) {
         self.0.lock().installing = None;
     }

@@ -15,26 +15,27 @@ use super::shared::Shared;
 use super::types::Raft;
 use crate::machine::SnapshotMachine;
 
-/// How long the leader may take to say what became of a batch.
+/// How long the leader may take to report the outcome of a forwarded batch.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
-/// How often a group looks whether anything has changed that nobody tells it.
+/// How often a group checks for changes that cause no notification.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Hands commands to openraft in the order in which they were proposed.
+/// Submits commands to openraft in the order in which they were proposed.
 pub(super) async fn propose_in_order(raft: Raft, mut steps: mpsc::UnboundedReceiver<Step>) {
-    // openraft complains of answers that nobody takes.
+    // Keep the receivers, because openraft logs a complaint when one was dropped.
     let mut answers = VecDeque::new();
     while let Some(step) = steps.recv().await {
         let command = match step {
             Step::Propose(command) => command,
             Step::Tell(taken) => {
-                // It is asked behind the batches. A group that has ended took all that it will.
+                // This request is queued after the batches. An error means that the group has
+                // stopped and will append nothing more.
                 let _ = raft.with_raft_state(|_| ()).await;
                 let _ = taken.send(());
                 continue;
             }
         };
-        // A failure reaches the source through the command itself.
+        // On failure the command is dropped, which notifies its proposer.
         match raft.client_write_ff(command).await {
             Ok(answer) => answers.push_back(answer),
             Err(error) => tracing::debug!(%error, "dropped a batch: the replica group has stopped"),
@@ -47,7 +48,7 @@ pub(super) async fn propose_in_order(raft: Raft, mut steps: mpsc::UnboundedRecei
     }
 }
 
-/// Tells the machine and the proposers when the leader changes.
+/// Reacts to leader changes and runs the group's periodic work, until the group stops.
 pub(super) async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, raft: Raft) {
     let mut metrics = raft.server_metrics();
     let mut last_leader = None;
@@ -72,10 +73,10 @@ pub(super) async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, ra
         }
         shared.finish_change(&raft);
         shared.give_up_replaced();
-        // The answer may have been lost on its way.
+        // The outcome may have been lost in transit.
         shared.give_up(|batch| batch.since.elapsed() > ANSWER_TIME_MAX);
         shared.release_held();
-        // A link that comes up later is noticed by the clock.
+        // The timer also catches links that come up later.
         let next = shared.links.next_look(LOOK_EVERY);
         drop(shared);
         let changed = tokio::time::timeout_at(next, metrics.changed()).await;

@@ -1,8 +1,23 @@
-//! A leader that lets another member lead, while all of them live.
+//! Leadership transfer: a live leader makes another member the leader.
 //!
-//! Members vote for nobody as long as they hear from a leader. So the leader gives *leave* to the one that
-//! is to follow it: a candidate that shows it is voted for at once. Where a member does not know of that,
-//! the leader falls silent for as long as the others wait for it.
+//! Members refuse to vote while the lease of their leader lasts, so a transfer would normally have
+//! to wait for the lease to expire. A *permit* avoids that wait:
+//!
+//! 1. The leader stops proposing, and no longer reports a quorum lease. It holds its own batches,
+//!    defers those of other nodes, and announces the transfer, so that they keep waiting for their
+//!    outcomes.
+//! 2. It waits until the successor has its whole log.
+//! 3. It sends the successor `TimeoutNow` with a permit, which is the current term.
+//! 4. The successor starts an election and attaches the permit to its vote requests for the next
+//!    term. A member votes at once if the permit names its current term and the candidate's log is
+//!    at least as new as its own.
+//!
+//! The permit only waives the lease, which the leader has already stopped relying on. Raft's rules
+//! on terms and logs still apply. If the successor has not taken over after a few leases, the
+//! leader resumes.
+//!
+//! If any member's release does not support permits, the leader instead stops its heartbeats until
+//! the lease has expired, and then sends `TimeoutNow` without a permit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,18 +35,18 @@ use crate::group::NodeId;
 use crate::links::{Frame, Kind, Skill};
 use crate::machine::SnapshotMachine;
 
-/// Beyond the lease, for heartbeats that were under way.
+/// Added to the lease, for heartbeats that were still in transit.
 const SILENCE_MARGIN: Duration = Duration::from_millis(50);
-/// How long the next leader is waited for.
+/// How many leases the leader waits for its successor to take over.
 const SUCCESSOR_LEASES_MAX: u32 = 3;
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// The term whose leader lets this member follow it; 0 is none.
+/// The term whose leader has chosen this member as its successor; 0 if there is none.
 #[derive(Clone, Default)]
 pub(super) struct Leave(Arc<AtomicU64>);
 
 impl Leave {
-    /// The question for a vote; behind it the term of the leader that gave leave for this very election.
+    /// Encodes a vote request. The permit is appended if it was given for this election.
     pub(super) fn write_vote(
         &self,
         request: &VoteRequest<u64>,
@@ -45,14 +60,14 @@ impl Leave {
     }
 }
 
-/// The question for a vote, and of which term's leader the candidate has leave.
+/// Decodes a vote request and the term of the candidate's permit, if it has one.
 pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest<u64>, Option<u64>), postcard::Error> {
     let (request, rest) = postcard::take_from_bytes(body)?;
     Ok((request, postcard::from_bytes(rest).ok()))
 }
 
 impl<M: SnapshotMachine> Shared<M> {
-    /// Begins to let another member lead, if this one does.
+    /// Starts a transfer to `to`, if this node is the leader and no transfer is in progress.
     pub(super) fn hand_over(self: Arc<Self>, to: NodeId) {
         let leads = self.leading_term().is_some() && to != self.links.node();
         let Some(raft) = self.raft().filter(|_| leads) else {
@@ -68,7 +83,7 @@ impl<M: SnapshotMachine> Shared<M> {
         self.transferring.load(Ordering::Acquire)
     }
 
-    /// Lets another member lead. Nothing is proposed meanwhile.
+    /// Runs a transfer. Nothing is proposed meanwhile.
     async fn transfer(&self, raft: &Raft, to: NodeId) {
         let lease = Duration::from_millis(self.lease_ms);
         self.announce_parting();
@@ -76,8 +91,8 @@ impl<M: SnapshotMachine> Shared<M> {
             true => self.give_leave(raft, to, lease).await,
             false => self.fall_silent(raft, to, lease).await,
         };
-        // It may not want to lead; then this node goes on. Not too soon: one that is only slow would undo what is
-        // proposed here from then on.
+        // If the successor does not take over, this node resumes. It must not resume too soon: a
+        // successor that is only slow would overwrite the entries that are proposed here.
         let end = Instant::now() + SUCCESSOR_LEASES_MAX * lease;
         while asked && self.links.is_up(to) && self.leading_term().is_some() && Instant::now() < end
         {
@@ -85,7 +100,8 @@ impl<M: SnapshotMachine> Shared<M> {
         }
         raft.runtime_config().heartbeat(true);
         {
-            // Either all are proposed or none, so that they keep their order.
+            // Clear the flag and propose the deferred batches under one lock, so that they keep
+            // their order.
             let mut asked = self.asked.lock();
             self.transferring.store(false, Ordering::Release);
             for (from, frame) in asked.drain(..) {
@@ -95,7 +111,7 @@ impl<M: SnapshotMachine> Shared<M> {
         self.release_held();
     }
 
-    /// Nodes that are no members send batches, too.
+    /// Notifies all nodes, because non-members forward batches too.
     fn announce_parting(&self) {
         let others = self.links.other_nodes().into_iter();
         for node in others.filter(|node| self.links.has(*node, Skill::Partings)) {
@@ -109,7 +125,7 @@ impl<M: SnapshotMachine> Shared<M> {
         others.all(|node| self.links.has(node, Skill::Leaves))
     }
 
-    /// Asks a member to lead at once. Answers whether it could win.
+    /// Sends a permit to a member once it has the whole log. Returns whether it was sent.
     async fn give_leave(&self, raft: &Raft, to: NodeId, patience: Duration) -> bool {
         let has_all = self.has_all(raft, to, patience).await;
         let Some(term) = self.leading_term().filter(|_| has_all) else {
@@ -120,7 +136,7 @@ impl<M: SnapshotMachine> Shared<M> {
         true
     }
 
-    /// Asks a member to lead once nobody waits for this one.
+    /// Stops heartbeats until the lease has expired, then asks a member to start an election.
     async fn fall_silent(&self, raft: &Raft, to: NodeId, lease: Duration) -> bool {
         raft.runtime_config().heartbeat(false);
         tokio::time::sleep(lease + SILENCE_MARGIN).await;
@@ -128,11 +144,13 @@ impl<M: SnapshotMachine> Shared<M> {
         true
     }
 
-    /// Waits until a member has the whole log; who has less is not elected.
+    /// Waits until a member has the whole log, without which it would not be elected. Returns false
+    /// on timeout.
     async fn has_all(&self, raft: &Raft, member: NodeId, patience: Duration) -> bool {
         let end = Instant::now() + patience;
         let (taken, all_taken) = oneshot::channel();
-        // Whoever saw that nothing is handed over has let go of these by now.
+        // Wait for threads that saw `transferring` as false and are still proposing under these
+        // locks.
         drop(self.held.lock());
         drop(self.asked.lock());
         self.hand_to_raft(Step::Tell(taken));
@@ -154,7 +172,7 @@ impl<M: SnapshotMachine> Shared<M> {
         false
     }
 
-    /// The leader wants this member to lead; with a term, it has given leave.
+    /// Starts an election at the leader's request. The body, if there is one, is the permit.
     pub(super) fn on_elect(self: Arc<Self>, from: NodeId, frame: &Frame) {
         let Some(raft) = self.raft() else { return };
         if !frame.body.is_empty() {
@@ -180,11 +198,13 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    /// Gives the vote to a candidate that has leave of the leader whom this member follows, or of this member,
-    /// and knows as much: openraft would refuse it, since the leader lives.
+    /// Accepts a candidate's vote although the leader's lease has not expired, which openraft would
+    /// refuse. The permit must name this member's current term, and the candidate's log must be at
+    /// least as new as its own.
     ///
-    /// It takes the vote of whoever sends entries, before it looks whether they follow its own. These never
-    /// do, and there are none.
+    /// openraft adopts the vote of an `AppendEntries` request before it checks the previous log id.
+    /// So this submits an empty request with the candidate's vote and a previous log id that never
+    /// matches.
     pub(super) async fn let_go_of_leader(
         &self,
         raft: &Raft,

@@ -1,4 +1,4 @@
-//! What openraft is told about our entries: their bytes, and who waits for them on this node.
+//! The type configuration for openraft, and the types of commands and snapshots.
 
 use std::any::Any;
 use std::fmt;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
-    /// Our choices among openraft's types.
+    /// The types that openraft is instantiated with.
     pub(crate) TypeConfig:
         D = Command,
         R = (),
@@ -33,8 +33,8 @@ pub(crate) type Raft = openraft::Raft<TypeConfig>;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Command {
     pub(crate) payload: Bytes,
-    /// Who proposed it (a `Pending`); known on the leader that took the proposal only. When the last
-    /// copy is gone without having been applied, the proposal is refused.
+    /// The `PendingProposal`, which exists only on the leader that accepted the batch. If the last
+    /// copy is dropped before the entry is applied, the proposal is refused.
     #[serde(skip)]
     pub(crate) proposal: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -47,16 +47,16 @@ impl fmt::Debug for Command {
     }
 }
 
-/// The state of a machine on its way to a member whose log is too far behind.
+/// The data of a snapshot, for a member whose log is too far behind.
 pub(crate) enum Chunks {
-    /// Read from the machine when it is sent.
+    /// Outgoing: it is read from the state machine when it is sent.
     Live(Arc<dyn SnapshotSource>),
-    /// Arrived whole.
+    /// Incoming: it has been received completely.
     Received(super::snapshot_receive::Spool),
 }
 
-/// A machine that can be read.
+/// A state machine from which a snapshot can be read.
 pub(crate) trait SnapshotSource: Send + Sync {
-    /// Hands out the state in chunks, as long as `chunk` says true.
+    /// Passes the state to `chunk` in pieces, until `chunk` returns false.
     fn read(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String>;
 }

@@ -1,8 +1,8 @@
 //! Checks the Raft messages of other nodes before openraft sees them.
 //!
 //! openraft trusts its peers. It panics, or reports a storage failure, when entries have gaps, a
-//! commit index is not in the log, or a reply does not fit its request. A correct node sends none of
-//! these, so such a message is logged and dropped.
+//! commit index is not in the log, or a reply does not fit its request. A correct node sends none
+//! of these, so such a message is logged and dropped.
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{EmptyNode, EntryPayload, Membership};
@@ -161,8 +161,8 @@ impl<M: SnapshotMachine> Shared<M> {
         tracing::error!(stream = %self.stream, node = from.0, %error, "dropped an invalid Raft message from another node");
     }
 
-    /// Checks that a leader's log ids replace nothing that openraft counts as committed. That can be
-    /// more than `divergence` knows of, which goes by the applied entries.
+    /// Checks that a leader's log ids replace nothing that openraft counts as committed. That can
+    /// be more than `divergence` knows of, which goes by the applied entries.
     pub(super) async fn check_history(&self, raft: &Raft, ids: &[LogId]) -> Result<(), Invalid> {
         let last = self.log.last_log_id();
         let differs = |id: &LogId| {

@@ -19,7 +19,7 @@ use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkTerms, Peers};
 use crate::links::relay;
 use crate::links::{Acquaintance, Links};
 
-/// Longest frame: a batch at its largest, and then some.
+/// The largest frame: the largest batch plus a margin.
 const FRAME_BYTES_MAX: usize = 576 << 20;
 const READ_BYTES: usize = 256 << 10;
 
@@ -40,7 +40,7 @@ pub(super) async fn listen(
                 let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
                 tokio::spawn(async move {
                     match serve(links, stream, &terms, &peers, &streams).await {
-                        // It looked who is here, and hung up.
+                        // The dialer only checked which node is here, and disconnected.
                         Err(LinkError::Io(error))
                             if error.kind() == io::ErrorKind::UnexpectedEof =>
                         {
@@ -65,7 +65,8 @@ pub(super) async fn listen(
     }
 }
 
-/// Reads the frames of one node until it hangs up or has taken another way, or carries them on to another one.
+/// Reads the frames of one node until it disconnects or opens a newer stream. If the first frame is
+/// a relay request, forwards the stream instead.
 async fn serve(
     links: Weak<Links>,
     stream: TcpStream,
@@ -123,7 +124,7 @@ async fn serve(
                 return Ok(());
             }
         }
-        // Whatever arrives shows life; a busy link sends no beats.
+        // Reply to any data, not only to heartbeats, because a busy link sends none.
         if echoed.elapsed() >= BEAT_EVERY / 2 {
             let echo = match known {
                 Acquaintance::Member => ECHO_HEARD,

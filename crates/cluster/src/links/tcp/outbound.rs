@@ -15,7 +15,8 @@ use crate::links::peer::{LinkTerms, Peer, Peers, WAITING_BYTES_MAX};
 use crate::links::relay::{self, Way};
 use crate::links::security::LinkStream;
 
-/// Somebody may have stopped because so much waited.
+/// After a write of this size the service is notified, because a sender may have paused for the
+/// backlog.
 const MUCH_BYTES: usize = 512 << 10;
 const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
 
@@ -34,7 +35,8 @@ pub(super) async fn keep_link(
             None => relay::find_way(&peer, &terms, &others).await,
         };
         match way {
-            // Its first word would end the link of the peer that has taken its place.
+            // The first frame on this stream would end the link of the `Peer` that replaced this
+            // one.
             Ok(_) if peer.is_gone() => return,
             Ok(way) => {
                 told.clear();
@@ -66,8 +68,9 @@ pub(super) async fn keep_link(
     }
 }
 
-/// Writes frames until the link breaks. The other end answers each beat: silence is a broken link.
-/// One that is relayed ends when there is a straight way, which is answered.
+/// Writes frames until the link breaks. The other end replies to heartbeats, so silence means a
+/// broken link. A relayed link ends when a direct connection succeeds, and that connection is
+/// returned.
 async fn write_link(
     links: &Weak<Links>,
     peer: &Arc<Peer>,
@@ -93,7 +96,8 @@ async fn write_link(
                 ECHO_STRANGER => "this node has not been admitted to its cluster yet",
                 ECHO_FORGOTTEN => "this node was removed from its cluster",
                 _ => {
-                    // It listens from here on, and has heard nothing of what was said before.
+                    // The node has just accepted this one as a member, and ignored all earlier
+                    // frames.
                     if let (true, Some(links)) = (std::mem::take(&mut is_ignored), links.upgrade())
                     {
                         links.went_down(peer.node);
@@ -120,7 +124,7 @@ async fn write_link(
                 if time::timeout(BEAT_EVERY, arrived).await.is_ok() {
                     continue;
                 }
-                // A frame of no bytes is a beat.
+                // An empty frame is a heartbeat.
                 out.extend_from_slice(&0u32.to_le_bytes());
             }
             let written = async {

@@ -12,7 +12,7 @@ use super::*;
 use crate::links::peer::HANDSHAKE_TIME_MAX;
 use crate::links::{Frame, Inbound, Kind, LinkError, LinkStream, Service};
 
-/// A group that counts how often it was told to expect no answers.
+/// A group that counts its `down` notifications.
 #[derive(Default)]
 struct Asking(AtomicU32);
 
@@ -66,7 +66,7 @@ async fn a_node_that_keeps_silent_and_has_no_relay_is_dialled_again() -> io::Res
     Ok(())
 }
 
-/// A broker that passes on all it hears.
+/// A service that forwards everything it receives to a channel.
 struct Hearing(mpsc::UnboundedSender<Bytes>);
 
 impl Service for Hearing {
@@ -125,7 +125,7 @@ async fn what_was_asked_while_the_other_node_had_no_way_back_is_given_up() -> io
     here.links.register(StreamId(1), inbound);
     there.transport.reach(NodeId(1), &here.address);
     group.was_told(1).await;
-    // The way back ends, and comes again: each time what was asked has no answer.
+    // The incoming stream ends and begins again. Both events fail the pending calls.
     there.transport.leave(NodeId(1));
     group.was_told(2).await;
     there.transport.reach(NodeId(1), &here.address);

@@ -5,32 +5,35 @@ use std::io;
 use bytes::Bytes;
 use storage::{Position, StreamId};
 
-/// Called once when a record is durable, with its place, or when it never will be.
+/// Called once: with the record's position when it is durable, or with an error if it never will
+/// be.
 pub type LogDone = Box<dyn FnOnce(io::Result<Option<Position>>) + Send>;
 
-/// Where records go. Records become durable in the order of these calls.
+/// Stores the records of a Raft log. They become durable in the order of the `append` calls.
 pub trait LogDisk: Send + Sync {
     /// Appends a record and returns at once.
     fn append(&self, stream: StreamId, index: u64, payload: Bytes, done: LogDone);
 
-    /// Whether the disk keeps up; when not, publishers should be held.
+    /// Returns whether the disk is keeping up. If not, publishers should be blocked.
     fn has_room(&self) -> bool;
 
-    /// Largest payload that `append` takes.
+    /// Returns the largest payload that `append` accepts.
     fn record_bytes_max(&self) -> u64;
 }
 
-/// Told where a group's records lie, so that its state is saved before they go.
+/// Is notified of the positions of a group's records, so that the group's state can be saved before
+/// their files are recycled.
 pub trait LogNotes: Send + Sync {
-    /// A record of the group is durable at this place; `index` is its entry's, for machines, if it
-    /// is an entry.
+    /// Called when a record is durable at this position. If it is an entry, `index` is its machine
+    /// index.
     fn durable(&self, at: Position, index: Option<u64>);
 
-    /// Entries behind this one, counted as machines count, are void. All of them were told as durable.
+    /// Called when the entries after this machine index are discarded. All of them were reported as
+    /// durable before.
     fn truncated(&self, _last_index: u64) {}
 }
 
-/// The control stream of a group.
+/// Returns the id of the control stream that belongs to a group's stream.
 pub fn control_stream(stream: StreamId) -> StreamId {
     StreamId(stream.0 | 1 << 30)
 }

@@ -12,7 +12,7 @@ use super::{LogDone, RaftLog};
 use crate::raft::control::Control;
 use crate::raft::types::{Entry, LogId, StorageError, TypeConfig, Vote};
 
-/// Entries in one answer to a member that lags.
+/// The most bytes of entries in one request to a lagging member.
 const READ_BYTES_MAX: usize = 4 << 20;
 
 impl RaftLogReader<TypeConfig> for RaftLog {
@@ -79,7 +79,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         let mut state = self.0.state.lock();
         while let Some(entry) = entries.next() {
             let last = entries.peek().is_none();
-            // The journal reports in order: the last record speaks for all before it.
+            // The journal reports in order, so the last record's callback covers all before it.
             let then: LogDone = match callback.take_if(|_| last) {
                 Some(callback) => Box::new(move |result| {
                     callback.log_io_completed(result.map(|_| ()));
@@ -115,8 +115,9 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             .map_err(|error| StorageIOError::write_logs(&error).into())
     }
 
-    /// openraft asks for this as soon as another member's state has arrived, and would go on as if that were installed. A
-    /// checkpoint would then vouch for entries that no disk here has, and later ones be acknowledged behind a hole.
+    /// Waits until the state machine has reached `log_id`. openraft purges as soon as a snapshot
+    /// has arrived, and would continue as if it were installed. A checkpoint could then claim
+    /// entries that are not on this disk, and later entries could be acknowledged after a gap.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         if let Some(mut applied) = self.0.applied.get().cloned() {
             let reached = applied.wait_for(|last| *last >= Some(log_id)).await;

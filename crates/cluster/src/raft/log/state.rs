@@ -10,24 +10,24 @@ use crate::group::NodeId;
 use crate::raft::control::Saved;
 use crate::raft::types::{Entry, LeaderId, LogId, StoredMembership, Vote};
 
-/// What is known of the log.
+/// The in-memory state of a Raft log.
 pub(crate) struct State {
     pub(crate) vote: Option<Vote>,
-    /// The last entry that is not here any more.
+    /// The last entry that was purged.
     pub(crate) purged: Option<LogId>,
     /// The members as of `purged`.
     pub(crate) membership: StoredMembership,
     pub(crate) entries: VecDeque<Logged>,
-    /// See `Control::Behind`.
+    /// See `ControlRecord::Behind`.
     pub(crate) behind: bool,
     /// The last entry that is logged as committed.
     pub(crate) committed: Option<LogId>,
-    /// Number of the last control record.
+    /// The index of the last control record.
     pub(crate) control_index: u64,
-    /// Whose batches follow in the stream, as far as it is written.
+    /// The leader in the last `ControlRecord::Leader` that was written. Later batches belong to it.
     pub(crate) written_leader: Option<LeaderId>,
-    /// Entries that were taken out. Whoever proposed them hears of it when they are dropped, which
-    /// must not happen under the lock.
+    /// Entries that were removed. Dropping them notifies their proposers, which must not happen
+    /// under the lock.
     pub(crate) void: Vec<Logged>,
 }
 
@@ -37,9 +37,9 @@ pub(crate) struct Logged {
 }
 
 impl State {
-    /// A member that led when it stopped leads no more. openraft would go on in the same term; but the
-    /// others may have entries of that term that this disk has not, and the machine decided
-    /// beyond the log what is lost with its memory.
+    /// Makes a member that was the leader before a restart give up its leadership. openraft would
+    /// continue in the same term. But the others may have entries of that term that are not on this
+    /// disk, and the state machine's unlogged decisions were lost with its memory.
     pub(crate) fn resign(&mut self, me: NodeId) {
         if let Some(vote) = &mut self.vote
             && vote.committed
@@ -63,7 +63,8 @@ impl State {
         self.entries.get(at as usize)
     }
 
-    /// Takes an entry in: whatever was there from its index on is void.
+    /// Adds an entry and discards any from its index on. Returns false if its index is purged or
+    /// would leave a gap.
     pub(crate) fn put(&mut self, entry: Entry, at: Option<Position>) -> bool {
         let first = self.first_index();
         let Some(place) = entry.log_id.index.checked_sub(first) else {
@@ -84,7 +85,7 @@ impl State {
         }
     }
 
-    /// Forgets entries up to this one, and remembers the members as of then.
+    /// Removes the entries up to this one, and keeps the membership as of that entry.
     pub(crate) fn purge(&mut self, upto: LogId) {
         while let Some(logged) = self.entries.front()
             && logged.entry.log_id.index <= upto.index
@@ -101,15 +102,14 @@ impl State {
         }
     }
 
-    /// The members as of an entry that is not in the log any more, or never was. Older ones than those
-    /// that are known say nothing.
+    /// Sets the membership as of an entry that is not in the log, unless a newer one is known.
     pub(crate) fn note_members(&mut self, members: StoredMembership) {
         if members.log_id() >= self.membership.log_id() {
             self.membership = members;
         }
     }
 
-    /// What must outlive the journal files whose entries go up to `index`.
+    /// Returns the state that must outlive the journal files with entries up to `index`.
     pub(super) fn save(&self, index: Option<u64>) -> Saved {
         let last = self.last_log_id().map(|last| last.index);
         let index = index.min(last).max(self.purged.map(|purged| purged.index));

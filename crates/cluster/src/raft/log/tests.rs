@@ -55,7 +55,7 @@ fn the_members_of_an_installed_state_are_saved_and_older_ones_do_not_replace_the
     assert_eq!(state.save(None).membership, members(9, [2, 3, 5]));
 }
 
-/// A disk that never says that a record is durable.
+/// A disk on which no record ever becomes durable.
 struct Unsynced;
 
 impl LogDisk for Unsynced {
@@ -87,7 +87,7 @@ async fn the_commit_index_advances_before_entries_are_applied() {
     assert_eq!((log.commit_index(), log.committed()), (7, None));
 }
 
-/// The record of an installed state may leave with its file as soon as it is written.
+/// The record of an installed snapshot may be recycled with its file as soon as it is written.
 #[test]
 fn what_is_saved_while_an_installed_state_is_noted_stands_for_that_state() {
     let disk = Arc::new(Unsynced);
