@@ -1,4 +1,4 @@
-//! A disk that takes its time and forgets what was not synced when its node crashes.
+//! A simulated disk with random sync times, which loses unsynced records when its node crashes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use rand::{Rng, RngExt};
 use storage::{FileId, Position, StreamId};
 use tokio::sync::Notify;
 
-/// A record of a group, as it would lie in the journal.
+/// A record of a group, as the journal would store it.
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
     pub(crate) stream: StreamId,
@@ -21,34 +21,34 @@ pub(crate) struct Record {
     pub(crate) payload: Bytes,
 }
 
-/// What survives crashes: the durable records, and the state saved last.
+/// The data that survives a crash: the synced records and the last checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Platter {
     pub(crate) records: Vec<Record>,
     pub(crate) saved: Option<Vec<u8>>,
-    /// The machine as of the saved state, or as it was installed since.
+    /// The state machine's entries as of the last checkpoint, or of a snapshot installed since.
     pub(crate) checkpoint: Vec<(u64, Bytes)>,
-    /// The last entry of the machine that was installed last; 0 when none was.
+    /// The last index of the most recently installed snapshot; 0 if there was none.
     pub(crate) installed_index: u64,
 }
 
 impl Platter {
-    /// The machine is saved as of this entry. What was installed is on the disk by itself and stays,
-    /// also while the log does not know of it yet.
+    /// Checkpoints the state machine up to this index. An installed snapshot is durable by itself
+    /// and is kept, even if the log does not record it yet.
     pub(crate) fn save_machine(&mut self, entries: Vec<(u64, Bytes)>, up_to_index: u64) {
         let up_to = up_to_index.max(self.installed_index);
         self.checkpoint = entries;
         self.checkpoint.retain(|(index, _)| *index <= up_to);
     }
 
-    /// The machine is another member's.
+    /// Replaces the checkpoint with a snapshot from another member.
     pub(crate) fn install_machine(&mut self, entries: Vec<(u64, Bytes)>) {
         self.installed_index = entries.last().map_or(0, |(index, _)| *index);
         self.checkpoint = entries;
     }
 }
 
-/// A node's way to its platter, from a start to the crash that ends it.
+/// A node's access to its durable state, from one start until the next crash.
 #[derive(Clone)]
 pub(crate) struct Life {
     platter: Arc<Mutex<Platter>>,
@@ -63,19 +63,19 @@ impl Life {
         }
     }
 
-    /// Nothing that the node still does reaches the platter.
+    /// Simulates the crash: nothing that the node does afterwards becomes durable.
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::Release);
     }
 
-    /// The platter, unless the node has crashed.
+    /// Returns the durable state, unless the node has crashed.
     pub(crate) fn platter(&self) -> Option<MutexGuard<'_, Platter>> {
         let platter = self.platter.lock();
         (!self.ended.load(Ordering::Acquire)).then_some(platter)
     }
 }
 
-/// The disk of one life of a node.
+/// The disk of one incarnation of a node.
 pub(crate) struct SimDisk {
     life: Life,
     waiting: Mutex<VecDeque<(Record, LogDone)>>,
@@ -156,7 +156,8 @@ impl LogDisk for SimDisk {
     }
 }
 
-/// Dice of their own for a part of the run, so that the parts do not disturb each other.
+/// Derives a separate random generator for one component, so that its draws do not affect the
+/// others.
 pub(crate) fn dice_of(seed: &mut impl Rng) -> StdRng {
     rand::SeedableRng::seed_from_u64(seed.random())
 }

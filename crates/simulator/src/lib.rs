@@ -1,9 +1,9 @@
-//! A whole cluster in one thread: the code of `cluster` on modelled links, disks and time, driven by
-//! one seed.
+//! A deterministic simulation of a replica group. It runs the `cluster` crate through its public
+//! API, in one thread, with simulated links, disks and time. One seed drives a run.
 //!
-//! Knows `cluster` from outside only. The network loses, delays, reorders and cuts; disks forget what
-//! was not synced when a node crashes; time is tokio's paused clock. What a run must keep to is in
-//! `oracle`.
+//! The network loses, delays and reorders frames and cuts links. A disk loses unsynced records when
+//! its node crashes. Time is Tokio's paused clock. [`run()`] plays a seed with all faults, and
+//! [`Violation`] lists the invariants that are checked.
 
 mod disk;
 mod machine;

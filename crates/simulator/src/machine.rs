@@ -1,4 +1,4 @@
-//! The machine that is replicated here: it keeps every entry.
+//! The simulated state machine, which keeps every entry in a list.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,14 +16,14 @@ pub(crate) type Ticket = u64;
 
 pub(crate) struct ListMachine {
     entries: Mutex<Vec<(u64, Bytes)>>,
-    /// Proposals that were on the disk when this life of the node began.
+    /// The proposals that were on the disk when this incarnation started.
     before: BTreeSet<Ticket>,
     life: Life,
     oracle: Arc<Oracle>,
 }
 
 impl ListMachine {
-    /// The machine as its node's disk has it.
+    /// Restores the state machine from its node's disk.
     pub(crate) fn new(life: Life, oracle: Arc<Oracle>) -> Self {
         let entries = life
             .platter()
@@ -58,7 +58,7 @@ impl StateMachine for ListMachine {
             self.oracle.led_before(entry.index);
         }
         let mut entries = self.entries.lock();
-        // A snapshot may be ahead of the entry at which it is said to be.
+        // A snapshot may contain entries beyond the index in its metadata.
         if entries.last().is_none_or(|(last, _)| *last < entry.index) {
             entries.push((entry.index, entry.payload));
         }
@@ -110,7 +110,7 @@ impl SnapshotMachine for ListMachine {
                 installed.push((index, chunk.split_to(len as usize)));
             }
         }
-        // What is installed is durable before the log says so.
+        // A snapshot is durable before the log records its installation.
         if let Some(mut platter) = self.life.platter() {
             platter.install_machine(installed.clone());
         }

@@ -1,5 +1,5 @@
-//! Runs seeds by hand: `simulator FIRST COUNT [NODES] [STEPS]`. Every tenth is played as a restless run of
-//! three nodes first. A failure prints its seed.
+//! Runs a range of seeds: `simulator FIRST COUNT [NODES] [STEPS]`. Every tenth seed is first played
+//! with `run_churn` on three nodes. A failure prints its seed.
 
 use std::process::ExitCode;
 

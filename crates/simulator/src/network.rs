@@ -1,4 +1,5 @@
-//! Links that delay, stall, lose, reorder and are cut, in one direction or both.
+//! A simulated network. Its links delay, stall, lose and reorder frames, and can be cut in one
+//! direction or both.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
@@ -11,13 +12,13 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-/// Of a thousand frames, how many.
+/// The loss, reordering and delay of all links.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Weather {
     pub(crate) lost_per_mille: u32,
     pub(crate) reordered_per_mille: u32,
     pub(crate) delay_ms_max: u64,
-    /// What every frame takes besides.
+    /// A fixed latency that is added to every frame.
     pub(crate) distance_ms: u64,
 }
 
@@ -28,12 +29,14 @@ pub(crate) struct Network {
 struct State {
     dice: StdRng,
     weather: Weather,
-    /// Directions that carry nothing.
+    /// The directions that drop all frames.
     cut: HashSet<(NodeId, NodeId)>,
     nodes: HashMap<NodeId, Weak<Links>>,
-    /// When the last frame of a direction arrives, so that the next one is not earlier.
+    /// The arrival time of the last frame in each direction, so that the next one does not overtake
+    /// it.
     busy: HashMap<(NodeId, NodeId), Instant>,
-    /// From where to where, by arrival and then as they were sent.
+    /// Frames in transit with their sender and receiver, ordered by arrival time and then by send
+    /// order.
     under_way: BTreeMap<(Instant, u64), (NodeId, NodeId, Bytes)>,
     sent: u64,
 }
@@ -53,7 +56,7 @@ impl Network {
         })
     }
 
-    /// The node lives at these links from here on.
+    /// Connects a node's links to the network.
     pub(crate) fn join(self: &Arc<Self>, links: &Arc<Links>) {
         let node = links.node();
         self.state.lock().nodes.insert(node, Arc::downgrade(links));
@@ -63,7 +66,7 @@ impl Network {
         }));
     }
 
-    /// The node is gone; what is under way to it is lost.
+    /// Disconnects a node. Frames in transit to it are lost.
     pub(crate) fn leave(&self, node: NodeId) {
         let others: Vec<_> = {
             let mut state = self.state.lock();
@@ -80,7 +83,7 @@ impl Network {
         self.state.lock().cut.insert((from, to));
     }
 
-    /// What is sent in this direction from now on does not arrive before the time is over.
+    /// Delays the frames that are sent in this direction from now on until `time` has passed.
     pub(crate) fn stall(&self, from: NodeId, to: NodeId, time: Duration) {
         let end = Instant::now() + time;
         let mut state = self.state.lock();
@@ -88,7 +91,7 @@ impl Network {
         *busy = end.max(*busy);
     }
 
-    /// All links are whole and the weather is fine.
+    /// Restores all cut links and stops losing frames.
     pub(crate) fn heal(&self) {
         let mut state = self.state.lock();
         state.cut.clear();
@@ -129,7 +132,8 @@ impl Network {
         true
     }
 
-    /// Timers of one moment fire in any order; frames must not.
+    /// Delivers the earliest frame that is due. Timers with the same deadline fire in any order,
+    /// but frames must keep theirs.
     fn deliver_next(&self) {
         let mut state = self.state.lock();
         let next = state.under_way.first_entry();
@@ -146,7 +150,7 @@ impl Network {
     }
 }
 
-/// One node's end.
+/// The transport of one node.
 struct End {
     network: Arc<Network>,
     node: NodeId,

@@ -1,4 +1,5 @@
-//! What must hold in every run: one history for all members, and nothing confirmed is lost.
+//! Checks the invariants of a run: all members apply the same history, and no confirmed proposal is
+//! lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,7 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// A rule that was broken.
+/// An invariant that a run violated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
     /// Two members applied different entries at one index.
@@ -18,29 +19,29 @@ pub enum Violation {
     Lost {
         /// The proposal.
         ticket: u64,
-        /// Where the history has it, if any member applied it.
+        /// Its index in the history, if any member applied it.
         index: Option<u64>,
         /// The members that lack it.
         nodes: Vec<u64>,
     },
-    /// The faults ended and the cluster does not get on.
+    /// The cluster made no progress after the faults ended.
     Stuck {
         /// What was waited for.
         what: &'static str,
     },
-    /// A node took an entry for one that it leads with, and had it from before its last crash.
+    /// A node applied an entry as its leader, although it had the entry from before its last crash.
     LedBefore {
         /// The index.
         index: u64,
     },
-    /// A proposal, confirmed or not, is in the history behind a later one of its node.
+    /// A proposal, confirmed or not, was committed after a later proposal of the same node.
     Overtaken {
         /// The proposal.
         ticket: u64,
         /// The node that proposed both.
         node: u64,
     },
-    /// Two members do not hold the same after all faults ended.
+    /// Two members have different states after all faults ended.
     Unequal {
         /// The member that differs from the first.
         node: u64,
@@ -73,7 +74,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Sees every entry that any member applies, and every confirm.
+/// Records every entry that any member applies, and every confirm.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     state: Mutex<Seen>,
@@ -126,7 +127,7 @@ impl Oracle {
         }
     }
 
-    /// Compares what the members hold in the end.
+    /// Checks the final states of the members.
     pub(crate) fn judge(&self, members: &[Held]) -> Result<(), Violation> {
         self.divergence()?;
         self.judge_confirmed(members)?;
@@ -138,7 +139,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Compares the history with the order in which each node proposed.
+    /// Checks that the history has each node's proposals in the order in which it made them.
     pub(crate) fn judge_order(&self) -> Result<(), Violation> {
         let seen = self.state.lock();
         let mut latest = BTreeMap::new();
@@ -181,10 +182,10 @@ impl Oracle {
     }
 }
 
-/// What one member holds: entries by their indexes.
+/// A member's number, and its entries with their indexes.
 type Held = (u64, Vec<(u64, Bytes)>);
 
-/// An entry: which proposal it is, and of which node.
+/// Encodes an entry from a proposal's id and its proposer.
 pub(crate) fn write_entry(ticket: u64, proposer: u64) -> Bytes {
     let words = [ticket, proposer].map(u64::to_be_bytes);
     words.concat().into()
@@ -195,7 +196,7 @@ fn proposer_of(payload: &Bytes) -> Option<u64> {
     Some(u64::from_be_bytes(*payload.last_chunk::<8>()?))
 }
 
-/// The proposal that an entry is.
+/// The id of the proposal in an entry.
 pub(crate) fn ticket_of(payload: &Bytes) -> Option<u64> {
     Some(u64::from_be_bytes(*payload.first_chunk::<8>()?))
 }

@@ -1,4 +1,5 @@
-//! One run: a phase of faults under load, then a phase in which everything must come right.
+//! The scenarios. The main one injects faults under load, then stops them and requires the cluster
+//! to converge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,26 +21,26 @@ use crate::network::{Network, Weather};
 use crate::oracle::{Oracle, Violation, write_entry};
 
 const STREAM: StreamId = StreamId(1);
-/// How long the cluster may take to come right, in its own time.
+/// How long the cluster may take to converge, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// How long two members of three may take to go on without the third.
+/// How long two of three members may take to continue without the third.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(15);
 /// Members of a new group start within this time.
 const START_SPREAD_MS: u64 = 500;
-/// Ten seconds of them.
+/// About ten seconds of virtual time.
 const RESTLESS_STEPS: u32 = 1_000;
 
-/// A real link that is silent for longer is ended.
+/// The longest stall. A real link that is silent for longer is closed.
 const STALL_MS_MAX: u64 = 3_000;
 
-/// What may happen in a run.
+/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Faults {
     /// Members of the group.
     pub nodes: u64,
-    /// Steps of the phase of faults; each is a proposal or a fault.
+    /// The number of steps in the fault phase. Each is a proposal or a fault.
     pub steps: u32,
-    /// The least time from one member to another.
+    /// The minimum latency between two members.
     pub distance_ms: u64,
 }
 
@@ -53,7 +54,7 @@ impl Default for Faults {
     }
 }
 
-/// What a run came to.
+/// Statistics of a successful run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
     /// Proposals that were confirmed.
@@ -67,16 +68,16 @@ pub struct Outcome {
 /// Runs one seed to its end.
 ///
 /// # Errors
-/// The rule that was broken.
+/// The invariant that was violated.
 pub fn run(seed: u64, faults: Faults) -> Result<Outcome, Violation> {
     in_own_time(async { Cluster::new(seed, faults).play().await })
 }
 
-/// A new group whose members start one after the other, and whose leader dies as soon as it has confirmed
-/// something.
+/// Starts the members of a new group one after another, and crashes the leader as soon as it has
+/// confirmed a proposal. The others must continue.
 ///
 /// # Errors
-/// The rule that was broken.
+/// The invariant that was violated.
 pub fn run_early_death(seed: u64) -> Result<(), Violation> {
     in_own_time(async {
         Cluster::new(seed, Faults::default())
@@ -85,19 +86,19 @@ pub fn run_early_death(seed: u64) -> Result<(), Violation> {
     })
 }
 
-/// A sound group whose leader lets another member lead. Answers how long, in its own time, nobody led
-/// who could confirm a proposal.
+/// Transfers the leadership of a healthy group. Returns the virtual time during which no leader
+/// could confirm a proposal.
 ///
 /// # Errors
-/// The rule that was broken.
+/// The invariant that was violated.
 pub fn run_hand_over(seed: u64) -> Result<Duration, Violation> {
     in_own_time(async { Cluster::new(seed, Faults::default()).hand_over().await })
 }
 
-/// Many proposals while leadership goes to and fro, and links stall and are made anew.
+/// Makes many proposals while leadership is transferred repeatedly and links stall and reconnect.
 ///
 /// # Errors
-/// The rule that was broken.
+/// The invariant that was violated.
 pub fn run_restless(seed: u64) -> Result<(), Violation> {
     in_own_time(async { Cluster::new(seed, Faults::default()).be_restless().await })
 }
@@ -130,7 +131,7 @@ struct Cluster {
     links_keep_order: bool,
     crashes: u32,
     cuts: u32,
-    /// A disk is lost once in a run at most: with a second one the majority may be gone.
+    /// At most one disk is lost per run, because a second loss could destroy the majority.
     disk_lost: bool,
 }
 
@@ -143,7 +144,8 @@ impl LogNotes for NoNotes {
 impl Cluster {
     fn new(seed: u64, faults: Faults) -> Self {
         let mut dice = StdRng::seed_from_u64(seed);
-        // Real links keep the order; elections and logs do not rely on it, the order of batches does.
+        // Real links preserve order. Elections and logs do not rely on that, but the order of
+        // batches does.
         let links_keep_order = dice.random_bool(0.5);
         let weather = Weather {
             lost_per_mille: dice.random_range(0..30),
@@ -246,7 +248,7 @@ impl Cluster {
         self.come_right().await
     }
 
-    /// Proposes through this node until something is confirmed.
+    /// Proposes through this node until a proposal is confirmed.
     async fn confirm_one(&mut self, node: u64, patience: Duration) -> Result<(), Violation> {
         let end = Instant::now() + patience;
         let mut tickets = Vec::new();
@@ -265,7 +267,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a node from what its disk holds.
+    /// Starts a node from its durable state.
     async fn start(&mut self, node: u64) {
         let platter = Arc::clone(&self.platters[&node]);
         let replayed = replay(&platter.lock());
@@ -292,7 +294,7 @@ impl Cluster {
         self.nodes.insert(node, Node { life, links, group });
     }
 
-    /// The node stops between two instructions: what was not synced is gone.
+    /// Crashes the node. Unsynced records are lost.
     async fn crash(&mut self, node: u64) {
         let Some(Node { life, links, group }) = self.nodes.remove(&node) else {
             return;
@@ -305,7 +307,7 @@ impl Cluster {
         self.crashes += 1;
     }
 
-    /// The node crashes and comes back on an empty disk.
+    /// Crashes the node and restarts it with an empty disk.
     async fn lose_disk(&mut self, node: u64) {
         if self.disk_lost {
             return;
@@ -353,7 +355,7 @@ impl Cluster {
 
     fn propose(&mut self, proposer: u64) -> Option<Ticket> {
         let node = self.nodes.get(&proposer)?;
-        // Held batches are bounded by whoever proposes.
+        // The proposer is responsible for bounding held batches.
         if node.group.in_flight() > 50 {
             return None;
         }
@@ -371,7 +373,7 @@ impl Cluster {
     fn transfer(&mut self) {
         let (node, to) = (self.any_node(), self.any_node());
         if let Some(node) = self.nodes.get(&node) {
-            // A node that is no member or does not lead refuses, which is no fault.
+            // A refusal, by a node that is not a member or not the leader, is not an error.
             let _ = node.group.transfer_leader(NodeId(to));
         }
     }
@@ -382,7 +384,7 @@ impl Cluster {
         self.network.stall(from, to, time);
     }
 
-    /// A node gives up what it has asked of another, as when the link from there is made anew.
+    /// Makes a node abandon its calls to another, as when the link from that node reconnects.
     fn renew_link(&mut self) {
         let (node, other) = (self.any_node(), self.any_node());
         if let Some(node) = self.nodes.get(&node) {
@@ -402,7 +404,7 @@ impl Cluster {
         self.cuts += 1;
     }
 
-    /// What the machine holds is saved, and the log lets go of it.
+    /// Checkpoints the node's state machine and purges its log.
     fn checkpoint(&mut self, node: u64) {
         let Some(Node { group, .. }) = self.nodes.get(&node) else {
             return;
@@ -420,7 +422,8 @@ impl Cluster {
         group.covered(applied);
     }
 
-    /// The faults end: every node is up, a proposal goes through, all hold the same and vote.
+    /// Ends the faults and starts all nodes. Then requires that a proposal is confirmed, and that
+    /// all members vote and have the same state.
     async fn come_right(&mut self) -> Result<(), Violation> {
         self.network.heal();
         for node in 1..=self.faults.nodes {
