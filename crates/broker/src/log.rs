@@ -1,9 +1,18 @@
-//! The groups that durable queues go through: the local lane (index 0, for durable classic
-//! queues) and the replica groups (1 and up, for quorum queues).
+//! The write path from durable queues to the logs of their groups.
 //!
-//! What callers stage here is one command of a batch; `cluster` makes it an entry of the group's
-//! log. Ends of messages are gathered and ride along with the next publishes, or go by themselves
-//! once there are many or the ticker calls: no client waits for them.
+//! Every durable queue belongs to a numbered *group*. Group 0 ([`LOCAL_GROUP`]) holds this node's
+//! durable classic queues, and groups 1 and up hold quorum queues. Each other node that has classic
+//! queues is represented by a *remote* group, which forwards its batches to that node.
+//!
+//! Callers of [`GroupLogs`] *stage* commands: they append them to the group's current batch, which
+//! `cluster` turns into one entry of the group's log. A `Completion` travels with each publish and
+//! names who is told its outcome.
+//!
+//! Commands about messages that are already in the log (removals, requeues and delivery watermarks)
+//! are buffered, because no client normally waits for them. They are added to the next batch of
+//! logged publishes, or staged on their own when the buffer is full or the periodic tick flushes
+//! it. A caller that has to know when they are durable stages a *barrier*: an empty publish that
+//! completes after everything staged before it.
 
 pub(crate) mod completion;
 pub(crate) mod leadership;
@@ -28,20 +37,21 @@ use crate::resources::write_backlog::Pressure;
 
 pub(crate) use self::pending_removals::{Commitment, Ended, Lot};
 
-/// Ends of messages that wait for a publish to ride along with, per group. One journal record of
-/// this many is 8 KiB.
+/// The number of buffered commands, or of ids in one removal, at which a group's buffer is flushed
+/// without waiting for a publish. A journal record with this many ids is 8 KiB.
 const SETTLES_MAX: usize = 1_024;
 
-/// How often whoever waits for ends of messages looks whether they are committed.
+/// How often a caller that waits for removals checks whether they are committed.
 pub(crate) const ENDS_LOOK: Duration = Duration::from_millis(1);
 
-/// The lane of durable classic queues.
+/// The group of this node's durable classic queues.
 pub(crate) const LOCAL_LANE: u32 = 0;
 
 #[derive(Default)]
 pub(crate) struct Groups {
     groups: OnceLock<Vec<Group>>,
-    /// The lanes to other nodes, by number; bounded by the nodes that the cluster ever had.
+    /// The groups that forward to other nodes, by group number. Bounded by the number of nodes that
+    /// the cluster has ever had.
     away: DashMap<u32, Group>,
 }
 
@@ -50,11 +60,11 @@ struct Group {
     settles: Mutex<Settles>,
 }
 
-/// Commands about messages that are in the log already.
+/// Buffered commands about messages that are already in the log.
 #[derive(Default)]
 struct Settles {
     commands: Vec<Settle>,
-    /// Kept where other members have to agree.
+    /// The uncommitted removals. `None` if the group is not replicated.
     open_ends: Option<OpenEnds>,
 }
 
@@ -93,14 +103,15 @@ impl Settles {
         self.commands.len()
     }
 
-    /// They are about to be put into this batch, whose fate is theirs.
+    /// Ties the buffered removals to this batch, so that they are committed or abandoned with it.
+    /// Call just before the commands are written into the batch.
     fn depart(&mut self, staged: &mut Staged<'_, Origin>) {
         if let Some(lot) = self.open_ends.as_mut().and_then(OpenEnds::depart) {
             staged.commands(0, true, Some(Origin::Ends(lot)), |_| {});
         }
     }
 
-    /// Moves all of them to the end of a batch.
+    /// Moves all buffered commands to the end of `batch`.
     fn put(&mut self, batch: &mut Vec<u8>) {
         for command in self.commands.drain(..) {
             match command {
@@ -122,44 +133,45 @@ impl Settles {
     }
 }
 
-/// The first command of a batch writes its version.
+/// Writes the version byte if the batch is still empty.
 fn begin(batch: &mut Vec<u8>) {
     if batch.is_empty() {
         batch.push(BATCH_VERSION);
     }
 }
 
-/// A message for queues of one group.
+/// One message for queues of one group.
 pub(crate) struct Publication<'a> {
-    /// Queue ids.
+    /// The ids of the target queues.
     pub(crate) queues: &'a [u64],
     pub(crate) meta: &'a EntryMeta,
     pub(crate) message: &'a NewMessage<'a>,
-    /// Whether it must survive a restart.
+    /// Whether the message must survive a restart.
     pub(crate) logged: bool,
 }
 
-/// Messages for queues of one group, written as commands already.
+/// Messages for queues of one group, already encoded as commands.
 #[derive(Default)]
 pub(crate) struct Publications {
     pub(crate) group: u32,
-    /// A batch by itself: if it is large and nothing else is staged, it becomes the entry without being copied.
+    /// A complete batch, including its version byte. If it is large and nothing else is staged, it
+    /// becomes the log entry without being copied.
     pub(crate) batch: Vec<u8>,
     pub(crate) count: u32,
-    /// Bytes of the messages among those of the commands.
+    /// How many bytes of `batch` are messages.
     pub(crate) blob_bytes: usize,
-    /// Whether any must survive a restart.
+    /// Whether any of the messages must survive a restart.
     pub(crate) logged: bool,
 }
 
-/// Whether a message needs the disk. The local lane's classic queues keep persistent messages only; a transient one
-/// goes the same way for its order.
+/// Returns whether a message must be written to disk. Durable classic queues store only persistent
+/// messages. Their transient messages still pass through the group, to keep the order.
 pub(crate) fn is_logged(group: u32, meta: &EntryMeta) -> bool {
     group != LOCAL_LANE || meta.persistent
 }
 
 impl Groups {
-    /// Opens the doors, once, when the journal runs.
+    /// Installs the staging buffers. Call once, after the journal has started.
     pub(crate) fn open(
         &self,
         stagings: Vec<Arc<Staging<Origin>>>,
@@ -179,7 +191,7 @@ impl Groups {
         debug_assert!(opened.is_ok(), "groups are opened once");
     }
 
-    /// Opens the lane to another node, if it is not open yet.
+    /// Opens the group that forwards to another node, unless it is already open.
     pub(crate) fn open_away(&self, lane: u32, staging: impl FnOnce() -> Arc<Staging<Origin>>) {
         self.away.entry(lane).or_insert_with(|| Group {
             staging: staging(),
@@ -187,12 +199,12 @@ impl Groups {
         });
     }
 
-    /// Where a group's log stands; `None` before the doors are open.
+    /// Returns the status of a group's log, or `None` before [`Self::open`].
     pub(crate) fn status(&self, group: u32) -> Option<GroupStatus> {
         self.with(group, |group| group.staging.group().status())
     }
 
-    /// Index of the last entry of the group that this node knows to be committed.
+    /// Returns the index of the group's last entry that this node knows to be committed.
     pub(crate) fn commit_index(&self, group: u32) -> Option<u64> {
         self.with(group, |group| group.staging.group().commit_index())
     }
@@ -205,7 +217,8 @@ impl Groups {
         Some(then(&away))
     }
 
-    /// Stages a publish to queues of one group. The message's bytes are copied here, once.
+    /// Stages a publish to queues of one group. This is the only time the message's bytes are
+    /// copied.
     pub(crate) fn publish(
         &self,
         group: u32,
@@ -228,7 +241,8 @@ impl Groups {
         });
     }
 
-    /// Stages publishes that a channel has gathered. Ends of messages ride along where the disk is needed anyway.
+    /// Stages the publishes that a channel has collected. If they need a disk write anyway, the
+    /// buffered commands are added to the same batch.
     pub(crate) fn publish_run(&self, pressure: &Pressure, run: Publications, origin: Origin) {
         self.with(run.group, |group| {
             pressure.add(run.blob_bytes);
@@ -252,7 +266,8 @@ impl Groups {
         });
     }
 
-    /// The entries are gone for good. Where other members have to agree, `ended` tells what they were.
+    /// Buffers a command that removes these messages permanently. In a replicated group, `ended`
+    /// describes them, and is kept until the removal is committed.
     pub(crate) fn forget(
         &self,
         group: u32,
@@ -273,8 +288,10 @@ impl Groups {
         });
     }
 
-    /// A batch came to nothing. Its messages ended all the same, and every member must know. That goes with the next
-    /// tick: whoever says so may have locks.
+    /// Buffers the removals and delivery watermarks of an abandoned batch again. The messages have
+    /// already been removed on this node, so every member must still learn of it.
+    ///
+    /// The commands are staged by the next tick and not here, because the caller may hold locks.
     pub(crate) fn forget_again(&self, group: u32, payload: &[u8], origins: &[Origin]) {
         self.with(group, |group| {
             let mut settles = group.settles.lock();
@@ -288,7 +305,7 @@ impl Groups {
                         settles
                             .forget(QueueId(queue), &Vec::from_iter(entries.iter().map(EntryId)));
                     }
-                    // Deliveries may wait for it.
+                    // Deliveries may be waiting for this watermark.
                     Command::HandedOut { queue, up_to_index } => {
                         settles.commands.push(Settle::HandedOut {
                             queue: QueueId(queue),
@@ -301,32 +318,33 @@ impl Groups {
         });
     }
 
-    /// The batch with these origins is committed.
+    /// Marks the removals of a committed batch as committed.
     pub(crate) fn committed(&self, group: u32, origins: &[Origin]) {
         for lot in completion::lots(origins) {
             self.with_open_ends(group, |ends| ends.committed(lot));
         }
     }
 
-    /// The last lot of ends so far, unless all are committed. It is sent on its way.
+    /// Flushes the buffered commands and returns the id of the latest removal batch, or `None` if
+    /// all removals are committed.
     pub(crate) fn open_ends(&self, group: u32) -> Option<Lot> {
         let last = self.with_open_ends(group, |ends| ends.last())??;
         self.hurry(group);
         Some(last)
     }
 
-    /// How far it is with this lot and all before it.
+    /// Returns the commit status of this removal batch and all earlier ones.
     pub(crate) fn commitment(&self, group: u32, lot: Lot) -> Commitment {
         self.with_open_ends(group, |ends| ends.commitment(lot, Instant::now()))
             .unwrap_or(Commitment::Committed)
     }
 
-    /// Shows what has ended in a queue and is not committed. To be called under the queue's lock.
+    /// Calls `look` with each uncommitted removal of a queue. Call under the queue's lock.
     pub(crate) fn each_open_end(&self, group: u32, queue: QueueId, look: impl FnMut(&Ended)) {
         self.with_open_ends(group, |ends| ends.of(queue).for_each(look));
     }
 
-    /// Blocks until all ends so far are committed, or overdue.
+    /// Blocks until all removals so far are committed or overdue.
     pub(crate) fn await_ends(&self, group: u32) {
         let Some(lot) = self.open_ends(group) else {
             return;
@@ -342,7 +360,8 @@ impl Groups {
         })?
     }
 
-    /// The entry went back to its queue, or died and stays; its counts have changed.
+    /// Buffers the changed delivery state of a message that was requeued, or that stays in its
+    /// queue while it is being dead-lettered.
     pub(crate) fn returned(&self, group: u32, queue: QueueId, entry: EntryId, counted: Counted) {
         let entry = entry.0;
         let command = Settle::Returned {
@@ -353,21 +372,22 @@ impl Groups {
         self.with(group, |group| group.add(command));
     }
 
-    /// Messages of the queue up to this log index may have been delivered.
+    /// Buffers a delivery watermark: the queue's messages up to this log index may have been
+    /// delivered.
     pub(crate) fn handed_out(&self, group: u32, queue: QueueId, up_to_index: u64) {
         self.with(group, |group| {
             group.add(Settle::HandedOut { queue, up_to_index });
         });
     }
 
-    /// Stages what waits for a ride, and behind it a mark of the channel's own: once that has
-    /// landed, all of it is durable.
+    /// Stages the buffered commands, followed by a barrier that counts as a publish of the channel.
+    /// When the barrier completes, all of those commands are durable.
     pub(crate) fn barrier(&self, group: u32, pressure: &Pressure, holder: &Arc<Holder>) {
         holder.session.departed(1);
         self.mark(group, pressure, Origin::publish(holder, None, None));
     }
 
-    /// Stages what waits for a ride, and behind it a word for somebody who wants to know when it has landed.
+    /// Stages the buffered commands, followed by a barrier whose outcome is reported to `origin`.
     pub(crate) fn mark(&self, group: u32, pressure: &Pressure, origin: Origin) {
         if self.with(group, Group::flush).is_none() {
             return;
@@ -381,12 +401,12 @@ impl Groups {
         self.publish(group, pressure, &publication, origin);
     }
 
-    /// Stages what waits for a ride in one group.
+    /// Stages the buffered commands of one group.
     pub(crate) fn hurry(&self, group: u32) {
         self.with(group, Group::flush);
     }
 
-    /// Stages what waits for a ride; answers whether anything did.
+    /// Stages the buffered commands of all groups. Returns whether there were any.
     pub(crate) fn flush(&self) -> bool {
         let mut waited = false;
         for group in self.groups.get().into_iter().flatten() {
@@ -416,7 +436,8 @@ impl Group {
         if waited {
             let mut staged = self.staging.begin();
             settles.depart(&mut staged);
-            // Their lock ends with this, before the batch can be refused.
+            // The closure consumes the guard, so the lock is released before the batch can be
+            // rejected.
             staged.commands(settles.commands.len(), true, None, move |batch| {
                 begin(batch);
                 settles.put(batch);

@@ -1,7 +1,10 @@
-//! The metadata of the node: one value, changed by committed entries of the metadata group only.
+//! The node's metadata store: one `Metadata` value that only committed entries of the metadata
+//! group change.
 //!
-//! A change is proposed as bytes, applied when it is durable, and its outcome goes back to whoever
-//! asked. Readers take a short lock and never hold it across an await.
+//! [`MetadataStore::propose`] encodes a change and stages it in the group's log.
+//! [`MetadataStore::apply_entry`] applies it once it is durable, and its outcome is sent back to
+//! the caller that proposed it. In a cluster, `proposal` retries a change that was lost. Readers
+//! take a short lock and never hold it across an await.
 
 mod json;
 mod proposal;
@@ -21,21 +24,23 @@ use tokio::sync::oneshot;
 use self::proposal::{Asking, Fate};
 use crate::base::error::OpenError;
 
-/// What became of a change, and the index of the entry that it was applied with; 0 when it was not.
+/// The log index at which a change was applied (0 if it was not applied), and its outcome.
 pub(crate) type Answered = (u64, Result<Outcome, Refusal>);
 
-/// Whoever asked for a change and waits for its outcome.
+/// Sends the result of a change to the caller that proposed it.
 type Answer = oneshot::Sender<Answered>;
 
-/// Who waits for a change.
+/// Identifies who waits for a proposed change.
 pub(crate) enum Waiting {
-    /// Told when the entry is applied as this node's own.
+    /// A caller on a standalone node. It is notified when the entry that was staged for it is
+    /// applied.
     Here(Answer),
-    /// Told when this node applies the change with this number, whoever proposed it.
+    /// A proposal of a cluster member. It is notified when this node applies the change with this
+    /// ticket, no matter which node appended the entry.
     Ticket(u64),
 }
 
-/// Set in the length of a change that says which node asked for it.
+/// A flag in the length of a logged change. It is set if the proposing node and its ticket follow.
 ///
 /// ```text
 /// entry  = change*
@@ -46,22 +51,23 @@ const ASKED: u32 = 1 << 31;
 
 pub(crate) struct MetadataStore {
     state: RwLock<State>,
-    /// Held while an entry is applied, which may be several changes: half of one is never saved.
+    /// Held while an entry is applied. An entry may contain several changes, and a checkpoint must
+    /// never include only some of them.
     applying: Mutex<()>,
     /// Copy of `Metadata::version`, so that caches can be checked without the lock.
     version: AtomicU64,
     staging: OnceLock<Arc<Staging<Waiting>>>,
-    /// If there are other nodes.
+    /// `None` on a standalone node.
     pub(crate) asking: Option<Arc<Asking>>,
 }
 
 struct State {
     metadata: Metadata,
-    /// Index of the last entry that is in `metadata`.
+    /// The index of the last log entry that has been applied to `metadata`.
     applied: u64,
 }
 
-/// The stored form of the whole. Grows by fields with defaults.
+/// The checkpoint format of the whole metadata. New fields must have defaults.
 #[derive(Serialize)]
 struct SnapshotRef<'a> {
     format: u32,
@@ -94,7 +100,7 @@ impl MetadataStore {
         }
     }
 
-    /// Goes on from a checkpoint.
+    /// Replaces the state with that of a checkpoint.
     pub(crate) fn restore(&self, blob: &[u8]) -> Result<(), OpenError> {
         let snapshot: Snapshot = json::read_checkpoint(blob).map_err(OpenError::metadata)?;
         if snapshot.format != SNAPSHOT_FORMAT {
@@ -119,7 +125,7 @@ impl MetadataStore {
         RwLockReadGuard::map(self.state.read(), |state| &state.metadata)
     }
 
-    /// Changes whenever the metadata does.
+    /// Returns a number that changes whenever the metadata changes.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
@@ -137,10 +143,12 @@ impl MetadataStore {
         })?
     }
 
-    /// Proposes a change that `author` asked for; the answer comes when it is durable and applied.
+    /// Proposes a change that `author` requested. The result is sent when the change is durable and
+    /// applied.
     ///
-    /// `is_upgraded` returns whether all nodes read the newest form of a change, and `is_up_to_date`
-    /// whether this node is in contact with a majority. Each is called only if the change depends on it.
+    /// `is_upgraded` returns whether all nodes read the newest form of a change, and
+    /// `is_up_to_date` whether this node is in contact with a majority. Each is called only if the
+    /// change depends on it.
     pub(crate) fn propose(
         &self,
         change: &MetadataChange,
@@ -172,19 +180,20 @@ impl MetadataStore {
         receiver
     }
 
-    /// The state came from another member. What this node asked for may be in it and is never applied here.
+    /// Notifies the pending proposals that a snapshot from another member was installed. The
+    /// snapshot may contain their changes, whose entries this node will then never apply.
     pub(crate) fn ask_again(&self) {
         self.asking.iter().for_each(|asking| asking.skipped());
     }
 
-    /// Tells whoever waits for a change, if this node asked for it.
+    /// Sends the result of an applied change to its waiting proposal, if this node proposed it.
     pub(crate) fn tell(&self, (node, ticket): Asker, answered: Answered) {
         if let Some(asking) = self.asking.as_ref().filter(|asking| asking.node == node) {
             asking.tell(ticket, Fate::Applied(answered));
         }
     }
 
-    /// Applies one entry: each change of the batch, with its outcome.
+    /// Applies the changes of one log entry, and calls `each` with every change and its outcome.
     pub(crate) fn apply_entry(
         &self,
         index: u64,
@@ -235,7 +244,8 @@ impl MetadataStore {
         outcome
     }
 
-    /// Whether the entry is in the checkpoint already.
+    /// Returns whether the entry has already been applied, for example because the restored
+    /// checkpoint includes it.
     pub(crate) fn covers(&self, index: u64) -> bool {
         index <= self.state.read().applied
     }
@@ -257,8 +267,8 @@ impl MetadataStore {
         }
     }
 
-    /// The group did not confirm the commit of these changes. Those that this node asked its cluster
-    /// for are pursued further.
+    /// Reports that the group did not confirm the commit of these changes. In a cluster, their
+    /// proposals go on to find out whether they were applied, and retry them if not.
     pub(crate) fn give_up(&self, waiting: &[Waiting]) {
         let Some(asking) = &self.asking else {
             return;
@@ -281,10 +291,11 @@ fn log_step_limit(text: &str, name: &str) {
     );
 }
 
-/// Who asked for a change, and its ticket.
+/// The node that proposed a change, and the ticket of the attempt.
 type Asker = (u64, u64);
 
-/// The next change of an entry, and what follows it.
+/// Splits the next change off an entry. Returns its proposal id, its JSON and the rest of the
+/// entry.
 fn next_change(entry: &[u8]) -> Option<(Option<Asker>, &[u8], &[u8])> {
     let (len, mut rest) = entry.split_first_chunk::<4>()?;
     let len = u32::from_le_bytes(*len);
@@ -299,7 +310,7 @@ fn next_change(entry: &[u8]) -> Option<(Option<Asker>, &[u8], &[u8])> {
     Some((asker, bytes, rest))
 }
 
-/// The nodes that asked for the changes of an entry.
+/// Returns the nodes that proposed the changes of an entry.
 pub(crate) fn askers(entry: &[u8]) -> BTreeSet<u64> {
     let mut askers = BTreeSet::new();
     let mut rest = entry;

@@ -1,9 +1,20 @@
-//! Everything that exists only in a cluster: the replica groups of this node, its links to the other
-//! nodes, and the protocols between them.
+//! Everything that exists only in a cluster: this node's replica groups, its links to the other
+//! nodes, and the protocols between the nodes.
 //!
-//! [`Replication`] owns the engine and implements the two traits through which the layers below reach
-//! it (`hooks`). `protocol` defines the messages between nodes, `rpc` sends them and `inbound` receives
-//! them. `proxy` connects clients to queues that another node leads.
+//! [`Replication`] owns the `Engine`. The engine and its queues call back into it through the two
+//! traits that `hooks` implements.
+//!
+//! | Modules | Purpose |
+//! |---|---|
+//! | `start`, `journal`, `tick` | Opening the groups, their records in the journal, periodic work |
+//! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
+//! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
+//! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
+//! | `proxy` | Client access to queues that another node leads |
+//! | `failover` | What happens when a group changes its leader |
+//! | `lease` | When a node may serve from its own copy of the metadata |
+//! | `membership` | The nodes of the cluster, and the members and leaders of each group |
+//! | `gossip`, `peer_query`, `backup` | State that nodes push to, or request from, each other |
 
 mod backup;
 mod early_batches;
@@ -57,21 +68,21 @@ use crate::format::checkpoint::Checkpoint;
 
 pub use self::options::{ClusterMember, ClusterOptions, NODES_MAX};
 
-/// A node's part in its cluster.
+/// The state of a node as a member of its cluster.
 ///
 /// It dereferences to its [`Engine`], so the queues and the shared services can be used directly.
 pub(crate) struct Replication {
-    /// First, so that the storage has stopped before the rest is dropped.
+    /// Declared first, so that the storage has stopped before the other fields are dropped.
     pub(crate) engine: Arc<Engine>,
     weak_self: Weak<Self>,
     pub(crate) links: Arc<Links>,
     pub(crate) options: ClusterOptions,
-    /// Logs between their replay and the opening of their groups.
+    /// The replayed Raft logs, kept until their groups are opened.
     logs: Mutex<HashMap<StreamId, ReplayedLog>>,
-    /// Checkpoints of queues whose declaration is not applied again yet.
+    /// Checkpoints of queues whose declarations have not been replayed yet.
     unclaimed: Mutex<HashMap<StoreId, Checkpoint>>,
     early: Mutex<Early>,
-    /// The groups are being shut down: nobody waits for them any more.
+    /// Whether the groups are shutting down, so that nothing should wait for them any more.
     is_ending: AtomicBool,
 
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
@@ -79,7 +90,8 @@ pub(crate) struct Replication {
     pub(crate) elsewhere: Elsewhere,
     pub(crate) attachments: registry::Attachments,
     calls: rpc::Calls,
-    /// With the version of the metadata that they are of.
+    /// The cached target sizes of the groups, with the metadata version that they were computed
+    /// from.
     demands: Mutex<(u64, group_size::Demands)>,
     aftermath: cleanup::Aftermath,
     unsent: Unsent,
@@ -93,7 +105,7 @@ pub(crate) struct Replication {
     leases: grant::Leases,
     up_to_date: renew::UpToDate,
     alarms_told: alarms::AlarmsTold,
-    /// Other nodes that want to lead nothing.
+    /// The other nodes that are in maintenance mode and must not lead.
     drained: Mutex<BTreeSet<NodeId>>,
     hearsay: queue_stats::Hearsay,
     unanswered: resync::Unanswered,
@@ -101,7 +113,7 @@ pub(crate) struct Replication {
     address_book: address_book::AddressBook,
     identity: OnceLock<Arc<NodeIdentity>>,
     pub(crate) informant: OnceLock<Arc<dyn peer_query::Informant>>,
-    /// When the others were told last what tenants have open here.
+    /// When this node last checked whether to send its tenant usage to the other nodes.
     tenants_told: Mutex<Option<Instant>>,
 }
 
@@ -115,7 +127,7 @@ impl Deref for Replication {
 }
 
 impl Replication {
-    /// Makes a cluster member with its engine. To be called within a runtime.
+    /// Creates a cluster member and its engine. Must be called within a Tokio runtime.
     pub(crate) fn new(
         options: ClusterOptions,
         engine: EngineOptions,
@@ -177,7 +189,7 @@ impl Replication {
         self.links.node()
     }
 
-    /// What operators call a node.
+    /// Returns the name of a node as it is shown to operators.
     pub(crate) fn name_of(&self, node: NodeId) -> String {
         let address = self.nodes.address(node);
         address.map_or_else(
@@ -192,12 +204,12 @@ impl Replication {
         )
     }
 
-    /// The nodes of the cluster, this one too, in the order of their numbers.
+    /// Returns all nodes of the cluster, including this one, ordered by id.
     pub(crate) fn cluster_members(&self) -> Vec<ClusterMember> {
         self.nodes.all()
     }
 
-    /// The other nodes of the cluster to which there is no link.
+    /// Returns the other nodes of the cluster to which there is no link.
     pub(crate) fn unreachable_nodes(&self) -> BTreeSet<NodeId> {
         let voters = self
             .metadata()
@@ -212,7 +224,7 @@ impl Replication {
         self.metadata_group.get()
     }
 
-    /// The replica group with this number, from 1.
+    /// Returns the queue group with this number. Numbers start at 1.
     pub(crate) fn group(&self, group: u32) -> Option<&Arc<RaftGroup<ReplicatedGroup>>> {
         self.queue_groups.get()?.get(group.checked_sub(1)? as usize)
     }
@@ -221,7 +233,7 @@ impl Replication {
         self.queue_groups.get().into_iter().flatten()
     }
 
-    /// Ends the groups on this node.
+    /// Shuts down this node's replica groups.
     pub(crate) async fn shutdown(&self) {
         self.is_ending.store(true, Ordering::Release);
         for group in self.groups() {
@@ -232,12 +244,12 @@ impl Replication {
         }
     }
 
-    /// Whether it is another node of the cluster, and cannot be reached.
+    /// Returns whether `node` is another node that cannot be reached. Id 0 stands for no node.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
         node.0 != 0 && self.me() != node && !self.links.is_up(node)
     }
 
-    /// The other nodes of the cluster.
+    /// Returns all nodes of the cluster except this one.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
         let mut others = self.nodes.numbers();
         others.retain(|node| *node != self.me());

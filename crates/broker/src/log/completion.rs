@@ -1,4 +1,4 @@
-//! Who published a staged message, and wants to know its fate.
+//! Completions: who waits for the outcome of a staged message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -12,12 +12,12 @@ use super::Lot;
 use super::republish_progress::Progress;
 use crate::client::channel_state::Holder;
 
-/// Who is told what became of a message.
+/// Identifies who is notified of the outcome of a staged message.
 pub(crate) enum Origin {
-    /// Publishes of a client, one behind the other.
+    /// Consecutive publishes of one client channel.
     Channel {
         holder: Arc<Holder>,
-        /// The publish number of the first, on a confirming channel.
+        /// The sequence number of the first publish, if the channel is in confirm mode.
         number: Option<u64>,
         count: u32,
     },
@@ -26,30 +26,31 @@ pub(crate) enum Origin {
         holder: Arc<Holder>,
         receipt: Arc<CommitReceipt>,
     },
-    /// A dead letter whose source keeps it until it is safe.
+    /// An at-least-once dead letter, which its source queue keeps until the targets have stored it.
     DeadLetter {
         receipt: Arc<DeadLetterReceipt>,
-        /// The queues and stores that the verdict is about.
+        /// The queues and delayed-exchange stores that the outcome applies to.
         targets: Box<[QueueId]>,
     },
-    /// A request of a cluster member, and the position of the message in that request.
+    /// A request from a cluster member, and the position of the message in that request.
     Peer(Arc<dyn PeerReceipt>, u32),
-    /// Ends of messages, which are no message themselves.
+    /// A batch of removals. It stands for no message.
     Ends(Lot),
-    /// A dead letter that has left its source.
+    /// A dead letter that has already left its source queue.
     Letter,
-    /// Nobody waits.
+    /// Nothing waits for the outcome.
     Nobody,
 }
 
-/// Collects the verdicts that a cluster member waits for.
+/// Collects the outcomes that a cluster member waits for.
 pub(crate) trait PeerReceipt: Send + Sync {
-    /// Takes the verdict on the message at this position of the request.
+    /// Records the outcome of the message at this position of the request.
     fn complete(&self, position: u32, verdict: Verdict);
 }
 
 impl Origin {
-    /// Of a client's publish; one of a commit has a receipt.
+    /// Returns the completion of a client's publish. `receipt` is set if the publish is part of a
+    /// transaction commit.
     pub(crate) fn publish(
         holder: &Arc<Holder>,
         number: Option<u64>,
@@ -65,7 +66,7 @@ impl Origin {
         }
     }
 
-    /// How many messages it stands for.
+    /// Returns how many messages this completion stands for.
     pub(crate) fn messages(&self) -> usize {
         match self {
             Origin::Channel { count, .. } => *count as usize,
@@ -74,7 +75,8 @@ impl Origin {
         }
     }
 
-    /// One more part of a commit.
+    /// Returns the completion of one more part of a transaction commit, and counts that part as
+    /// pending.
     fn commit(holder: &Arc<Holder>, receipt: &Arc<CommitReceipt>) -> Self {
         receipt.open.fetch_add(1, Ordering::AcqRel);
         Origin::Commit {
@@ -83,7 +85,8 @@ impl Origin {
         }
     }
 
-    /// A message that waited is on its way: its connection waits for it to land.
+    /// Records that a parked message has been submitted, so that its connection waits for it to
+    /// complete.
     pub(crate) fn departs(&self) {
         match self {
             Origin::Channel { holder, .. } | Origin::Commit { holder, .. } => {
@@ -98,12 +101,13 @@ impl Origin {
     }
 }
 
-/// Whether every queue took the messages of a commit, and who answers it: the channel, or, when a
-/// part had to wait for a queue, whoever settles the last part.
+/// Tracks whether every queue accepted the messages of a transaction commit, and decides who
+/// replies to the commit. That is the channel, unless a part had to wait for a queue: then it is
+/// the caller that completes the last part.
 #[derive(Debug)]
 pub(crate) struct CommitReceipt {
     pub(crate) refused: AtomicBool,
-    /// Parts without a verdict, and the channel itself.
+    /// The parts without an outcome, plus one until the channel has submitted all parts.
     open: AtomicU32,
 }
 
@@ -121,19 +125,20 @@ impl CommitReceipt {
         self.refused.load(Ordering::Acquire)
     }
 
-    /// A part is settled, or the channel has sent all. Answers whether it was the last.
+    /// Records that a part has completed, or that the channel has submitted all parts. Returns
+    /// whether nothing is pending any more.
     pub(crate) fn settled(&self) -> bool {
         self.open.fetch_sub(1, Ordering::AcqRel) == 1
     }
 }
 
-/// An at-least-once dead letter on its way to its targets.
+/// Tracks one attempt to publish an at-least-once dead letter to its targets.
 pub(crate) struct DeadLetterReceipt {
     pub(crate) queue: QueueId,
     pub(crate) entry: EntryId,
-    /// What was achieved before this attempt.
+    /// The progress of earlier attempts.
     pub(crate) progress: Progress,
-    /// The targets that have taken it in this attempt.
+    /// The targets that have accepted the message in this attempt.
     taken: Mutex<Vec<QueueId>>,
     open: AtomicU32,
     rejected: AtomicBool,
@@ -151,7 +156,7 @@ impl DeadLetterReceipt {
         }
     }
 
-    /// Takes the verdict of these targets. Returns whether it was the last one.
+    /// Records the outcome for these targets. Returns whether it was the last pending outcome.
     pub(crate) fn add_verdict(&self, targets: &[QueueId], verdict: Verdict) -> bool {
         match verdict {
             Verdict::Stored => self.taken.lock().extend_from_slice(targets),
@@ -160,19 +165,19 @@ impl DeadLetterReceipt {
         self.open.fetch_sub(1, Ordering::AcqRel) <= 1
     }
 
-    /// If any target rejected the message, returns those that took it.
+    /// If any target rejected the message, returns those that accepted it.
     pub(crate) fn take_partial_result(&self) -> Option<Vec<QueueId>> {
         let is_rejected = self.rejected.load(Ordering::Acquire);
         is_rejected.then(|| std::mem::take(&mut *self.taken.lock()))
     }
 }
 
-/// How many messages these origins stand for.
+/// Returns how many messages these completions stand for.
 pub(crate) fn messages(origins: &[Origin]) -> usize {
     origins.iter().map(Origin::messages).sum()
 }
 
-/// The lots of ends among them.
+/// Returns the removal batches among these completions.
 pub(crate) fn lots(origins: &[Origin]) -> impl Iterator<Item = Lot> {
     origins.iter().filter_map(|origin| match origin {
         Origin::Ends(lot) => Some(*lot),

@@ -1,14 +1,15 @@
 //! Whether this node leads each replicated group, and whether the group's queues may deliver.
 //!
-//! A leader delivers only after its resync has ended, and only while a majority has recently confirmed
-//! its leadership. Otherwise the group is *fenced*. A standalone node has no replicated groups.
+//! A leader delivers only after its resync has ended, and only while it has a *quorum lease*: a
+//! majority has recently confirmed its leadership. Otherwise the group is *fenced*.
+//! `replication::failover` explains both conditions. A standalone node has no replicated groups.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-/// This node's part in one replicated group.
+/// This node's role in one replicated group.
 pub(crate) trait Leadership: Send + Sync {
     /// Whether this node leads the group.
     fn is_leading(&self) -> bool;
@@ -17,7 +18,8 @@ pub(crate) trait Leadership: Send + Sync {
     /// cached, because it has to expire while the process is paused.
     fn has_quorum_lease(&self) -> bool;
 
-    /// Whether this node has yet to learn which messages the clients of the cluster hold.
+    /// Whether this node has yet to learn which deliveries the cluster's clients have not
+    /// acknowledged.
     fn is_resyncing(&self) -> bool;
 }
 
@@ -25,7 +27,8 @@ pub(crate) trait Leadership: Send + Sync {
 #[derive(Default)]
 pub(crate) struct Leaders {
     groups: OnceLock<Vec<Arc<dyn Leadership>>>,
-    /// Groups in which a queue found no lease, and that nothing else will run again.
+    /// Groups in which a queue did not deliver for lack of a quorum lease. No other event would run
+    /// those queues again.
     fenced: Mutex<BTreeSet<u32>>,
 }
 

@@ -1,8 +1,12 @@
-//! Ends of messages that a leader has carried out and its group has not committed. They travel in numbered lots.
+//! Message removals that a leader has applied in memory but that its group has not committed.
 //!
-//! Until they are committed they must show neither on this node's disk nor in an answer: if the node dies, the others
-//! keep those messages. A flush cannot wait for them, since they need the room that it makes: it is told of them, and
-//! keeps their messages as if they lived. Must not know why a message ended.
+//! Removals are tracked in numbered *removal batches*, one for each log batch that carries any. An
+//! uncommitted removal must not be visible on this node's disk or in a reply to a client, because
+//! if the node dies, the other members still have the message.
+//!
+//! A journal flush cannot wait for the commit, because the commit may need the journal space that
+//! the flush frees. The flush therefore reads the pending removals and keeps their messages as if
+//! they were live.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,28 +16,28 @@ use broker_core::queue::EntryId;
 
 use crate::format::message_ref::Content;
 
-/// Longer than it takes from one commit to the next, a change of the leader included.
+/// Longer than the normal time between two commits, even with a leader change in between.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
-/// Ends that are in one batch. Later ones are greater.
+/// Identifies the removals that are in one log batch. Later batches have greater ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Lot(u64);
 
-/// How far it is with ends.
+/// The commit status of removals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Commitment {
     Committed,
     Pending,
-    /// Nothing moves.
+    /// The removals are not committed, and the group has made no progress for [`OVERDUE_AFTER`].
     Overdue,
 }
 
-/// Messages of a queue that have ended, in that order.
+/// Messages that were removed from one queue, in the order of their removal.
 #[derive(Debug, Default)]
 pub(crate) struct Ended {
-    /// First and last of ids in a row.
+    /// The first and last id of each run of consecutive ids.
     pub(crate) ranges: Vec<(u64, u64)>,
-    /// Those that are in no segment.
+    /// The removed messages that are not in any segment.
     pub(crate) residents: Vec<(EntryId, Content)>,
 }
 
@@ -56,16 +60,16 @@ struct Open {
 
 #[derive(Default)]
 pub(super) struct OpenEnds {
-    /// Bounded by the batches that are staged or in flight.
+    /// The uncommitted removal batches. Bounded by the log batches that are staged or in flight.
     lots: BTreeMap<Lot, Open>,
-    /// The one that is in no batch yet.
+    /// The removal batch that is still being collected and is not in a log batch yet.
     gathering: Option<Lot>,
     last: Lot,
     last_commit: Option<Instant>,
 }
 
 impl OpenEnds {
-    /// Messages have ended.
+    /// Adds removals to the current removal batch.
     pub(super) fn gather(&mut self, queue: QueueId, ended: Ended) {
         let lot = self.gathering.get_or_insert_with(|| {
             self.last.0 += 1;
@@ -78,19 +82,20 @@ impl OpenEnds {
         open.ended.push((queue, ended));
     }
 
-    /// Costs a pass over the turns of all queues that are open.
+    /// Returns the pending removals of one queue. Scans the pending removals of all queues.
     pub(super) fn of(&self, queue: QueueId) -> impl Iterator<Item = &Ended> {
         let all = self.lots.values().flat_map(|open| &open.ended);
         all.filter(move |(own, _)| *own == queue)
             .map(|(_, ended)| ended)
     }
 
-    /// What has gathered goes into a batch.
+    /// Closes the current removal batch, which is about to be staged, and returns its id.
     pub(super) fn depart(&mut self) -> Option<Lot> {
         self.gathering.take()
     }
 
-    /// Its batch came to nothing. It goes with the next one, and the older number stands for both.
+    /// Reopens a removal batch whose log batch was abandoned. It is merged with the current removal
+    /// batch, and the older of the two ids then stands for both.
     pub(super) fn come_back(&mut self, lot: Lot) {
         if let Some(other) = self.gathering.replace(lot) {
             self.gathering = Some(lot.min(other));
@@ -107,7 +112,8 @@ impl OpenEnds {
         self.last_commit = Some(Instant::now());
     }
 
-    /// The lot up to which one has to wait for all ends so far; none if they are committed.
+    /// Returns the id to wait for to cover all removals so far, or `None` if they are all
+    /// committed.
     pub(super) fn last(&self) -> Option<Lot> {
         (!self.lots.is_empty()).then_some(self.last)
     }

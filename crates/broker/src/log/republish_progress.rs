@@ -1,8 +1,11 @@
-//! Which targets have a message that the broker republishes and keeps until all of them do: an at-least-once dead
-//! letter, a delayed message, a message that an operator moves. A retry leaves those targets out.
+//! Tracks which targets already have a message that the broker republishes, so that a retry can
+//! skip them.
 //!
-//! Kept in memory by the node that leads the source queue. After a restart or a change of leader every target gets the
-//! message again, which duplicates it and never loses it.
+//! This applies to messages that stay in their source queue until every target has them:
+//! at-least-once dead letters, delayed messages, and messages that an operator moves.
+//!
+//! The progress is kept in memory by the leader of the source queue. After a restart or a leader
+//! change, every target gets the message again. That can duplicate the message but never loses it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,7 +17,8 @@ use broker_core::queue::EntryId;
 /// Where a message is republished to. Progress towards one destination does not count for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
-    /// The dead-letter exchange of its queue, or the delayed exchange of its store.
+    /// The dead-letter exchange of the message's queue, or the delayed exchange that owns its
+    /// store.
     Configured,
     /// The hash of the exchange and routing key that an operator chose.
     Chosen(u64),
@@ -32,13 +36,15 @@ impl Destination {
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     destination: Destination,
-    /// For the router, so that a random exchange does not pick a second queue for a retry.
+    /// The router's random seed. It is reused so that a random exchange does not pick a second
+    /// queue on a retry.
     pub(crate) seed: u64,
-    /// Whether the recent-history exchanges on its way have it.
+    /// Whether the recent-history exchanges on the route have recorded the message.
     pub(crate) in_histories: bool,
-    /// Whether the direct replies on its way were sent.
+    /// Whether the direct replies on the route have been sent.
     pub(crate) replied: bool,
-    /// Sorted. Bounded by the queues that exist.
+    /// The targets that have accepted the message, sorted. Bounded by the number of existing
+    /// queues.
     taken: Arc<[QueueId]>,
 }
 
@@ -53,12 +59,12 @@ impl Progress {
         }
     }
 
-    /// Whether this queue, or this store of a delayed exchange, has the message.
+    /// Returns whether this queue, or this store of a delayed exchange, has accepted the message.
     pub(crate) fn has(&self, target: QueueId) -> bool {
         self.taken.binary_search(&target).is_ok()
     }
 
-    /// Adds targets that have taken the message, and forgets those that were deleted.
+    /// Adds targets that have accepted the message, and drops those that no longer exist.
     pub(crate) fn add(&mut self, targets: &[QueueId], exists: impl Fn(QueueId) -> bool) {
         let all = self.taken.iter().chain(targets).copied();
         let mut taken: Vec<QueueId> = all.filter(|target| exists(*target)).collect();
@@ -68,13 +74,13 @@ impl Progress {
     }
 }
 
-/// The progress of the messages of one queue. A message has at most one row, from a partly successful attempt until it
-/// leaves the queue.
+/// The progress of the messages of one queue. A message has at most one row, which exists from a
+/// partly successful attempt until the message leaves the queue.
 #[derive(Debug, Default)]
 pub(crate) struct ProgressTable(BTreeMap<EntryId, Progress>);
 
 impl ProgressTable {
-    /// What the next attempt begins with.
+    /// Returns the progress that the next attempt starts from.
     pub(crate) fn of(&self, entry: EntryId, destination: Destination) -> Progress {
         match self.0.get(&entry) {
             Some(known) if known.destination == destination => known.clone(),
@@ -82,12 +88,12 @@ impl ProgressTable {
         }
     }
 
-    /// Keeps the outcome of an attempt, unless nothing was achieved.
+    /// Stores the result of an attempt, unless it made no progress.
     pub(crate) fn note(&mut self, entry: EntryId, mut progress: Progress) {
         if progress.taken.is_empty() && !progress.in_histories && !progress.replied {
             return;
         }
-        // Neighbours mostly have the same targets, and share one list.
+        // Adjacent messages usually have the same targets, so they share one list.
         if let Some((_, before)) = self.0.range(..entry).next_back()
             && before.taken == progress.taken
         {
@@ -96,7 +102,7 @@ impl ProgressTable {
         self.0.insert(entry, progress);
     }
 
-    /// The message has left its queue.
+    /// Removes the row of a message that has left its queue.
     pub(crate) fn forget(&mut self, entry: EntryId) {
         self.0.remove(&entry);
     }

@@ -5,18 +5,19 @@ use broker_core::metadata::MetadataChange;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 
-/// The deepest JSON that a checkpoint may be. It bounds the stack that reading one takes.
+/// The maximum nesting depth of a checkpoint. It bounds the stack space needed to read one.
 ///
 /// A change has at most 127 levels, and a checkpoint adds fewer than ten around its values.
 const CHECKPOINT_DEPTH_MAX: usize = 160;
 
-/// Whether the author of such a change is kept in the metadata, and so has to be logged.
+/// Returns whether the metadata records the author of such a change, so that the author has to be
+/// logged.
 fn records_author(change: &MetadataChange) -> bool {
     matches!(change, MetadataChange::DeclareExchange { .. })
 }
 
-/// Writes a change for the log. Its author and its revision are further fields, which release 0.1.0
-/// ignores.
+/// Encodes a change for the log. Its author and its revision are additional fields, which release
+/// 0.1.0 ignores.
 pub(super) fn write_change(
     change: &MetadataChange,
     author: Option<&UserName>,
@@ -56,7 +57,8 @@ pub(super) fn read_author(json: &[u8], change: &MetadataChange) -> Option<UserNa
 /// Reads a logged change, within the parser's default limit of 127 levels.
 ///
 /// That limit is part of the log format. Release 0.1.0 logged deeper changes and then skipped them.
-/// Applying one in a replay would shift the ids of all later queues, and so misplace their messages.
+/// Applying one in a replay would shift the ids of all later queues, and so misplace their
+/// messages.
 pub(super) fn read_change(json: &[u8]) -> serde_json::Result<MetadataChange> {
     serde_json::from_slice(json)
 }
@@ -75,7 +77,7 @@ pub(super) fn read_checkpoint<T: DeserializeOwned>(json: &[u8]) -> serde_json::R
     Ok(checkpoint)
 }
 
-/// The greatest number of objects and arrays that are open at once.
+/// Returns the maximum nesting depth of objects and arrays.
 fn depth(json: &[u8]) -> usize {
     let (mut open, mut deepest) = (0_usize, 0_usize);
     let (mut in_string, mut escaped) = (false, false);

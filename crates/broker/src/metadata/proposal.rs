@@ -1,8 +1,15 @@
-//! A node asks its cluster for a change, until it applies that itself; and so that the change comes about once.
+//! Proposes a metadata change to the cluster and retries it until this node has applied it, without
+//! applying it twice.
 //!
-//! A batch that was given up may be committed all the same, but never behind a later one of its node. So a *probe* that
-//! changes nothing is sent behind it: when that is applied and the change is not, it never will be. Must not know what a
-//! change does.
+//! Each attempt is logged with this node's id and a random *ticket*, by which the node recognizes
+//! it when the entry is applied. An attempt whose batch was abandoned may still be committed, but
+//! never after a later batch from the same node. So the proposal then stages a *probe*, a change
+//! that has no effect. If the probe is applied and the attempt has not been, the attempt never will
+//! be, and it is safe to retry.
+//!
+//! The exception is a snapshot that is installed in the meantime, which may contain the change
+//! without this node having applied it. The change is then retried anyway, unless it deletes a
+//! queue or a virtual host. In that case the caller is told that the outcome is unknown.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,33 +26,34 @@ use tokio::time::{sleep, timeout};
 use super::{Answer, Answered, Waiting, stage_asked};
 use crate::base::limits::METADATA_MS_MAX;
 
-/// How soon a probe that nobody took is sent again.
+/// The delay before a probe that was not applied is staged again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// Changes nothing, in any release.
+/// A change that has no effect in any release.
 const PROBE: MetadataChange = MetadataChange::RemoveQueue {
     queue: QueueId(u64::MAX),
     why: QueueGone::Expired,
 };
 
-/// What is heard of a change.
+/// What this node has learned about an attempt.
 pub(crate) enum Fate {
     Applied(Answered),
-    /// It may still be applied.
+    /// The attempt's batch was abandoned. It may still be applied.
     GivenUp,
-    /// It may be in a state that came from another member.
+    /// A snapshot from another member was installed. It may contain the change.
     Skipped,
 }
 
 pub(crate) struct Asking {
-    /// This node's number.
+    /// This node's id.
     pub(super) node: u64,
-    /// By ticket; two at most for each change that somebody waits for.
+    /// The pending attempts by ticket. Each waiting proposal has at most two: the change and a
+    /// probe.
     open: Mutex<HashMap<u64, UnboundedSender<Fate>>>,
     runtime: Option<Handle>,
 }
 
-/// One time that something was staged.
+/// One staging of a change or a probe.
 struct Attempt {
     asking: Arc<Asking>,
     ticket: u64,
@@ -62,7 +70,7 @@ struct Request {
     asking: Arc<Asking>,
     staging: Arc<Staging<Waiting>>,
     change: Vec<u8>,
-    /// Done twice, it could take the messages of another queue of the same name.
+    /// Whether repeating the change could delete the messages of a new queue with the same name.
     destroys: bool,
     was_sent: bool,
 }
@@ -76,7 +84,8 @@ impl Asking {
         }
     }
 
-    /// Asks for a change, which comes with its written form. Answers within [`METADATA_MS_MAX`].
+    /// Proposes a change, given together with its encoded form. Sends the result to `answer` within
+    /// [`METADATA_MS_MAX`].
     pub(super) fn ask(
         self: &Arc<Self>,
         staging: &Arc<Staging<Waiting>>,
@@ -102,7 +111,7 @@ impl Asking {
                 .await
                 .ok()
                 .flatten();
-            // Whoever asked may have hung up.
+            // The caller may have stopped waiting.
             let _ = answer.send(answered.unwrap_or_else(|| (0, Err(request.refusal()))));
         });
     }
@@ -121,10 +130,11 @@ impl Asking {
 }
 
 impl Request {
-    /// `None` when it cannot be found out what became of the change.
+    /// Stages the change until it is applied. Returns `None` if its outcome cannot be determined.
     async fn pursue(&mut self, has_majority: bool) -> Option<Answered> {
         if !has_majority {
-            // What is staged waits for a leader, however long after its refusal one comes.
+            // Probe first. A staged change waits for a leader, so it could be applied long after
+            // the caller was told that it failed.
             self.probe().await?;
         }
         self.was_sent = true;
@@ -148,7 +158,8 @@ impl Request {
         }
     }
 
-    /// Returns when all that this node has staged before is applied here, or never will be.
+    /// Waits until everything that this node has staged earlier is either applied here or never
+    /// will be.
     async fn probe(&self) -> Option<()> {
         let probe = serde_json::to_vec(&PROBE).ok()?;
         while !matches!(self.stage(&probe).fates.recv().await?, Fate::Applied(_)) {

@@ -16,7 +16,7 @@ struct Logged {
     revision: u32,
 }
 
-/// The revision to log with a change, if it needs one and all nodes understand it.
+/// Returns the revision to log with a change, if it needs one and all nodes understand it.
 pub(super) fn of(change: &MetadataChange, is_upgraded: impl FnOnce() -> bool) -> Option<u32> {
     let MetadataChange::DeclareQueue(wanted) = change else {
         return None;
@@ -24,7 +24,8 @@ pub(super) fn of(change: &MetadataChange, is_upgraded: impl FnOnce() -> bool) ->
     (refused_by_first_release(&wanted.arguments).is_some() && is_upgraded()).then_some(REVISION)
 }
 
-/// Refuses a change, logged as `json`, that would create a queue which release 0.1.0 did not.
+/// Refuses a change, logged as `json`, that would create a queue which release 0.1.0 refused to
+/// create.
 pub(super) fn check(
     metadata: &Metadata,
     change: &MetadataChange,

@@ -24,7 +24,7 @@ impl Replication {
         }
     }
 
-    /// Runs a step that the coordinator asks for.
+    /// Runs a step that the coordinator has requested, and sends it the result.
     pub(super) fn backup_step_for(&self, coordinator: NodeId, number: u64, id: u64, step: Step) {
         let Some(this) = self.weak_self.upgrade() else {
             return;

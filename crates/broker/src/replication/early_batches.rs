@@ -1,5 +1,7 @@
-//! Batches that arrive before the declaration of their queue. Declarations come through the metadata
-//! group and messages through the queue's own group, so either may be applied first.
+//! *Early batches*: batches that are applied before the declaration of their queue.
+//!
+//! Declarations come through the metadata group and messages through the queue's own group, so
+//! either may be applied first. An early batch is kept in memory until its queue is declared.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +14,12 @@ use crate::engine::restore::{restore_batch, restore_queue};
 use crate::format::checkpoint::Checkpoint;
 use crate::queue::Queue;
 
-/// Batches for queues that this node has not heard of. In the course of things they come faster than
-/// the news of the queue by milliseconds; after a start whole logs of queues may be applied again
-/// before the log of the metadata is. So the bound is beyond what a journal within its cap holds:
-/// whatever is left out is missing on this member.
+/// The maximum number of early batches.
+///
+/// In normal operation a batch precedes its declaration by milliseconds. After a start, however,
+/// whole queue logs may be replayed before the metadata log. A dropped batch is missing on this
+/// member, so the limit is higher than the number of batches that a journal within its cap can
+/// hold.
 const EARLY_BATCHES_MAX: usize = 16_000_000;
 
 #[derive(Default)]
@@ -25,7 +29,7 @@ pub(super) struct Early {
 }
 
 impl Replication {
-    /// Keeps the checkpoints of queues that are not known yet.
+    /// Keeps the checkpoints of queues that have not been declared yet.
     pub(crate) fn keep_unclaimed(&self, checkpoints: impl Iterator<Item = (StoreId, Checkpoint)>) {
         self.unclaimed.lock().extend(checkpoints);
     }
@@ -34,11 +38,11 @@ impl Replication {
         self.unclaimed.lock().remove(&store)
     }
 
-    /// A batch for a queue that could not be found. Answers the queue if it was declared in the
-    /// meantime; keeps the batch if the news of the queue is still to come.
+    /// Handles a batch whose queue was not found. Returns the queue if it has been declared in the
+    /// meantime. Otherwise keeps the batch, if the declaration is still to come.
     pub(crate) fn early(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>> {
         let mut early = self.early.lock();
-        // Looked for again under the lock under which it is published.
+        // Look the queue up again, under the lock that is held while a new queue is registered.
         let found = self.queue(queue);
         if found.is_some() || self.knows_of(queue) {
             return found;
@@ -48,7 +52,7 @@ impl Replication {
             .and_then(|own| own.last())
             .is_some_and(|last| last.index == record.index)
         {
-            // Another command of the same batch asked before.
+            // The batch was already kept for an earlier one of its commands.
             return None;
         }
         if early.count >= EARLY_BATCHES_MAX {
@@ -63,14 +67,14 @@ impl Replication {
         None
     }
 
-    /// Whether batches of the group wait for the news of their queue.
+    /// Returns whether any batches of this group wait for the declaration of their queue.
     pub(super) fn has_early(&self, stream: StreamId) -> bool {
         let early = self.early.lock();
         let mut batches = early.batches.values().flatten();
         batches.any(|batch| batch.stream == stream)
     }
 
-    /// The state of the group up to this index comes from another member.
+    /// Discards a group's early batches up to this index, because a snapshot covers them.
     pub(super) fn forget_early(&self, stream: StreamId, up_to_index: u64) {
         let mut early = self.early.lock();
         for batches in early.batches.values_mut() {
@@ -80,15 +84,16 @@ impl Replication {
         early.count = early.batches.values().map(Vec::len).sum();
     }
 
-    /// Queues below this number that were not declared here never will be: they came and went while this node was away.
+    /// Discards the early batches of queues with lower ids. Any such queue that is still undeclared
+    /// here was declared and deleted in changes that this node missed.
     pub(super) fn forget_early_below(&self, queue: QueueId) {
         let mut early = self.early.lock();
         early.batches.retain(|own, _| *own >= queue);
         early.count = early.batches.values().map(Vec::len).sum();
     }
 
-    /// Hands over the batches that came before the news of their queue, and makes the queue known:
-    /// no batch comes in between.
+    /// Passes a queue's early batches to `publish`, which must register the queue. The lock is held
+    /// throughout, so no further batch can be kept in between.
     fn take_early(&self, queue: QueueId, publish: impl FnOnce(Vec<ReplayedRecord>)) {
         let mut early = self.early.lock();
         let batches = early.batches.remove(&queue).unwrap_or_default();
@@ -96,7 +101,7 @@ impl Replication {
         publish(batches);
     }
 
-    /// Restores a newly declared queue from its checkpoint and its early batches, and publishes it.
+    /// Restores a newly declared queue from its checkpoint and its early batches, and registers it.
     pub(super) fn publish_declared(&self, queue: &Arc<Queue>) {
         let checkpoint = self.claim(queue.store()).unwrap_or_default();
         restore_queue(self, queue, checkpoint);

@@ -1,4 +1,34 @@
-//! What happens when a replica group changes its leader or a node is lost.
+//! Failover: what happens when a replica group changes its leader or a node is lost.
+//!
+//! The log of a group holds messages, removals and delivery counts. It does not record consumers or
+//! which deliveries are unacknowledged, and an ack is logged only some time after the client sent
+//! it. A new leader that relied on the log alone would therefore deliver messages that a client
+//! still holds or has already acknowledged. The missing state survives on the nodes that the
+//! clients are connected to, and the new leader collects it from them.
+//!
+//! Each node keeps its clients' unacknowledged deliveries. It also keeps their settlements until a
+//! leader confirms that they are committed (`settle_replay`). A new leader starts with a *resync*
+//! (`resync`), during which it delivers, drops and expires nothing. It sends a request to every
+//! reachable node. Each node replays its unconfirmed settlements, attaches its consumers to the new
+//! leader together with their unacknowledged deliveries, reports the deliveries that have no
+//! consumer, and then reports that it is done. When the last node is done, the leader knows which
+//! messages are really ready. Acks for deliveries of the old leader stay valid, and a leader change
+//! alone causes no duplicates.
+//!
+//! The old leader must not deliver at the same time, even if it has not noticed that it was
+//! replaced. So a leader delivers only while a majority has recently confirmed its leadership
+//! (`fencing`). When it steps down, it drops all consumers and asks the other nodes to attach them
+//! again. A node ignores a delivery that arrives after its consumer has begun to move, because the
+//! new leader will deliver that message again. The exception is a no-ack delivery, which is settled
+//! when it is sent.
+//!
+//! The leader does not wait for nodes that are unreachable, and waits at most a second for the
+//! others. Messages that the clients of such a node held, or settled without a commit, may be
+//! redelivered. None is lost, because a message leaves the replicated state only through a
+//! committed removal.
+//!
+//! `cleanup` handles the later consequences: it retries dead letters and deletes the transient
+//! queues of a lost node.
 
 pub(crate) mod cleanup;
 mod fencing;

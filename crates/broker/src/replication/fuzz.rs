@@ -45,7 +45,7 @@ pub fn run(input: &[u8]) -> bool {
     true
 }
 
-/// Returns valid inputs: the messages that hold more than numbers.
+/// Returns valid inputs: examples of the messages that contain more than numbers.
 pub fn seeds() -> Vec<Vec<u8>> {
     let message = || WireMessage {
         exchange: "orders".to_owned(),

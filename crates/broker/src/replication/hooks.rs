@@ -1,6 +1,6 @@
-//! The two traits through which the engine and its queues reach the cluster.
+//! Implements the two traits through which the engine and its queues reach the cluster.
 //!
-//! Most methods forward to the method of [`Replication`] that has the same name.
+//! Most methods only forward to an inherent method of [`Replication`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Passes the messages and link events of other nodes to their handlers.
+//! Dispatches messages from other nodes, and link events, to their handlers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -133,7 +133,8 @@ impl Replication {
             Wire::Renew => {
                 self.unsettle(from);
                 self.begin_anew(from);
-                // Its link has just come up: what it had answered before found no way.
+                // The sender's link has just come up, so the publish results that it sent earlier
+                // were lost.
                 self.give_up_published(from);
             }
             Wire::RenewGroup { stream } => self.unsettle_group(storage::StreamId(stream), from),
@@ -235,7 +236,8 @@ impl Replication {
         }
     }
 
-    /// One way of the link to the node is new: what was said before may not have arrived.
+    /// Resets what this node assumes `node` has received. Called when either direction of their
+    /// link is re-established, because earlier messages may have been lost.
     fn begin_anew(&self, node: NodeId) {
         self.told.forget(node);
         self.answer_anew(node);

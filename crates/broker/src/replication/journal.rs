@@ -1,4 +1,5 @@
-//! The logs of the replica groups in the journal: their replay at a start, and their checkpoints.
+//! The Raft logs of the replica groups in the shared journal: their replay at startup, and their
+//! checkpoints.
 
 use std::sync::Weak;
 
@@ -34,7 +35,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Takes a record of a replicated group out of the replay.
+    /// Adds a replayed journal record to the log of its replica group. Returns `false` if the
+    /// record belongs to no replicated group.
     pub(crate) fn replay(&self, record: &ReplayedRecord) -> Result<bool, OpenError> {
         let files = &self.files;
         let mut logs = self.logs.lock();
@@ -63,20 +65,23 @@ impl Replication {
         Ok(true)
     }
 
-    /// Whether the replayed journal says that this node was one of a cluster.
+    /// Returns whether the replayed journal shows that this node has been a cluster member.
     pub(crate) fn was_in_a_cluster(&self) -> bool {
         let logs = self.logs.lock();
         logs.get(&METADATA_STREAM)
             .is_some_and(ReplayedLog::has_control_records)
     }
 
-    /// Whether every group has applied its entries in the file, those without a batch too. An entry that is
-    /// written and not committed is nowhere else on this member, and neither is a batch that waits for the news of its queue.
+    /// Returns whether every group has applied its entries in this journal file, including entries
+    /// without a batch, and the queues of those entries are declared.
+    ///
+    /// Until then the file must be kept. It is this member's only stored copy of an uncommitted
+    /// entry, and of a batch that waits for the declaration of its queue.
     pub(crate) fn has_applied(&self, file: FileId) -> bool {
         let files = &self.files;
         let last_of = |stream| files.indexes(file, stream).map_or(0, |(_, last)| last);
         let metadata = self.metadata();
-        // The queues last: those of an entry are noted when it is applied.
+        // Check the queues last, because the queues of an entry are recorded when it is applied.
         metadata.is_none_or(|group| group.has_applied(last_of(METADATA_STREAM)))
             && (1..)
                 .zip(self.groups())
@@ -86,7 +91,7 @@ impl Replication {
                 .is_none_or(|queue| self.knows_of(queue))
     }
 
-    /// Writes a group's own state for a journal file that is being flushed.
+    /// Writes a group's Raft state for a journal file that is being flushed.
     pub(crate) fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
         let stream = stream_of_control(store)?;
         let flushed = self.files.flushed(stream);
@@ -96,7 +101,8 @@ impl Replication {
         self.group(stream.0 - 1)?.checkpoint(flushed, out)
     }
 
-    /// A journal file is gone: logs need not keep what is in checkpoints.
+    /// Lets the logs discard the entries that checkpoints cover. Called after a journal file has
+    /// been released.
     pub(crate) fn released(&self) {
         let files = &self.files;
         if let Some(metadata) = self.metadata() {
@@ -108,7 +114,7 @@ impl Replication {
     }
 }
 
-/// Where a group's records lie, for the flush of their files.
+/// Records which journal files hold a group's records, so that those files can be flushed.
 pub(super) struct Notes {
     pub(super) engine: Weak<Engine>,
     pub(super) stream: StreamId,

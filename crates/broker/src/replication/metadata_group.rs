@@ -1,4 +1,5 @@
-//! Metadata changes in a cluster: how a member proposes them, and the state machine that applies them.
+//! Metadata changes in a cluster: how a member proposes them, and the state machine that applies
+//! them.
 
 use std::sync::{Arc, Weak};
 
@@ -14,12 +15,13 @@ use crate::format::ids::METADATA_STORE;
 use crate::metadata::{Waiting, askers};
 
 impl Replication {
-    /// Commits a change of the broker's own; see [`Replication::apply_as`].
+    /// Commits a change that the broker itself makes; see [`Replication::apply_as`].
     pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
         self.apply_as(change, None).await
     }
 
-    /// Checks and commits a change that `author` asked for. When this returns, no node serves without it.
+    /// Checks and commits a change that `author` requested. When this returns, every node that
+    /// holds a metadata lease has applied it.
     pub(crate) async fn apply_as(
         &self,
         change: &MetadataChange,
@@ -37,8 +39,9 @@ impl Replication {
         Ok(outcome)
     }
 
-    /// The declaration of a new queue with `x-queue-master-locator` under its newer name, if some
-    /// node knows only that one.
+    /// Rewrites the declaration of a new queue to use `x-queue-leader-locator` instead of
+    /// `x-queue-master-locator`, if some node understands only the former. Returns `None` if no
+    /// rewrite is needed.
     fn with_renamed_locator(&self, change: &MetadataChange) -> Option<MetadataChange> {
         let MetadataChange::DeclareQueue(wanted) = change else {
             return None;
@@ -91,7 +94,7 @@ impl StateMachine for ReplicatedMetadata {
             return Bytes::new();
         };
         replication.index_metadata_entry(&entry);
-        // The checkpoint may be ahead of the log that is applied again.
+        // The checkpoint may be ahead of the log that is being replayed.
         if replication.metadata.covers(entry.index) {
             return Bytes::new();
         }
@@ -112,8 +115,10 @@ impl StateMachine for ReplicatedMetadata {
     }
 }
 
-/// After a start a replicated log is applied again while the queues are at work. A limit or a time to live that was
-/// lifted long ago must not come over them once more.
+/// Writes a metadata checkpoint immediately, after a change to the settings of a queue.
+///
+/// After a start, a replicated log is replayed while the queues are running. Without the
+/// checkpoint, a length limit or a TTL that was removed long ago would be applied to them again.
 fn save_now(replication: &Replication) {
     let mut blob = Vec::new();
     if let Some(index) = replication.metadata.checkpoint(&mut blob)

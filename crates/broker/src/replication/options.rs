@@ -4,18 +4,17 @@ use std::sync::Arc;
 
 use cluster::Secret;
 
-/// Another node, or this one.
+/// A node of the cluster, which may be this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMember {
-    /// Its number, from 1 to [`NODES_MAX`].
+    /// The node's id, from 1 to [`NODES_MAX`].
     pub node: u64,
-    /// Where it listens for the others.
+    /// The address on which it listens for other nodes.
     pub address: String,
 }
 
 impl ClusterMember {
-    /// Its name, of its number and the host that it is reached at: the form that tools made for
-    /// RabbitMQ expect.
+    /// Returns the node's name, `rabbit-<id>@<host>`. Tools made for RabbitMQ expect this form.
     pub fn name(&self) -> String {
         let host = self.address.rsplit_once(':');
         let host = host.map_or(&self.address[..], |(host, _)| host);
@@ -23,24 +22,25 @@ impl ClusterMember {
     }
 }
 
-/// Largest number of a node: numbers of connections and consumers carry it in their upper bits.
+/// The largest node id. Connection and consumer ids carry the node id in their upper bits.
 pub const NODES_MAX: u64 = 1 << 15;
 
-/// What makes a node a part of a cluster.
+/// The settings that make a node a member of a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
-    /// This node's number.
+    /// This node's id.
     pub node: u64,
-    /// All nodes, this one too; the same on every node.
+    /// All nodes, including this one. The list is the same on every node.
     pub members: Vec<ClusterMember>,
-    /// The secret that all nodes know.
+    /// The secret that all nodes share.
     pub secret: Secret,
-    /// What the links run through; in the clear without it.
+    /// The security layer of the links. Without one they are not encrypted.
     pub security: Option<Arc<dyn cluster::LinkSecurity>>,
-    /// The bound socket for the other nodes.
+    /// The bound socket that other nodes connect to.
     pub listener: Arc<std::net::TcpListener>,
-    /// Whether this node goes on without all others, which are gone for good: what only they had is lost.
+    /// Whether to force this node to continue alone, because all other nodes are permanently lost.
+    /// Data that only they had is lost.
     pub alone: bool,
-    /// Members of a replica group; 3 unless there are fewer nodes.
+    /// The default number of members of a replica group: 3, unless there are fewer nodes.
     pub group_size: usize,
 }

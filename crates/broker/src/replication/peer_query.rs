@@ -1,6 +1,8 @@
-//! Questions that somebody on one node asks his like on another: carried, and not understood.
+//! Queries from a handler on one node to the same handler on another. The broker treats queries and
+//! responses as opaque bytes.
 //!
-//! So lists of connections are of all nodes, although each node knows its own only.
+//! This is how a list of connections can cover the whole cluster, although each node knows only its
+//! own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +15,14 @@ use futures::future::BoxFuture;
 use super::Replication;
 use super::protocol::{Answer, Call, Wire, WireFault};
 
-/// Who answers on this node what others ask.
+/// Responds to the queries that other nodes send to this node.
 pub trait Informant: Send + Sync {
-    /// Answers the informant of another node.
+    /// Returns the response to a query from another node.
     fn tell(&self, question: Bytes) -> BoxFuture<'static, Bytes>;
 }
 
 impl Replication {
-    /// Another node asks this one's informant, who may take his time.
+    /// Passes another node's query to the handler. It runs in its own task, because it may be slow.
     pub(super) fn enquired(&self, from: NodeId, number: u64, question: Bytes) {
         let Some(informant) = self.informant.get().cloned() else {
             let answer = Answer::Fault(WireFault::NotHere);
@@ -36,7 +38,7 @@ impl Replication {
         });
     }
 
-    /// Sets who answers the queries of other nodes; the first one stays.
+    /// Sets the handler for the queries of other nodes. Only the first call has an effect.
     pub(crate) fn set_informant(&self, informant: Arc<dyn Informant>) {
         let _ = self.informant.set(informant);
     }
@@ -48,7 +50,7 @@ impl Replication {
         question: Bytes,
         timeout: Duration,
     ) -> Option<Bytes> {
-        // A program of the release before would not understand it.
+        // A node that runs an older release would not understand the query.
         if !self.links.is_up(node) || !self.links.has(node, Skill::RollCalls) {
             return None;
         }

@@ -1,7 +1,11 @@
-//! What two nodes say to each other about the queues of one and the clients of the other.
+//! The messages that brokers exchange outside Raft, mostly between the node of a client and the
+//! leader of its queue.
 //!
-//! One enum, one version octet. Numbers of holders and consumers are unique in the cluster: they carry
-//! their node's.
+//! A message is one version byte followed by a [`Wire`] in postcard encoding. That encoding is
+//! positional: variants and fields can be renamed but not reordered. New variants go at the end,
+//! and are sent only to nodes that have the capability noted above them.
+//!
+//! Channel and consumer ids are unique in the cluster, because they include the id of their node.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,7 +20,7 @@ use crate::queue::remote_wait_list::{Grant, Report};
 
 const VERSION: u8 = 1;
 
-/// A consumer on its way to its queue.
+/// The settings of a consumer, as they are sent to its queue's leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct WireConsumer {
     pub(super) id: u64,
@@ -29,7 +33,7 @@ pub(super) struct WireConsumer {
     pub(super) paused: u8,
 }
 
-/// How deliveries end.
+/// How deliveries are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum WireSettlement {
     Ack,
@@ -37,7 +41,7 @@ pub(super) enum WireSettlement {
     Discard { nack: bool },
 }
 
-/// Why deliveries go back.
+/// Why deliveries are requeued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum WireCause {
     Nack,
@@ -48,7 +52,7 @@ pub(super) enum WireCause {
     Timeout,
 }
 
-/// A delivery as it leaves its queue.
+/// A message in the form in which it is delivered.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct WireMessage {
     pub(super) exchange: String,
@@ -57,18 +61,18 @@ pub(crate) struct WireMessage {
     pub(super) body: Bytes,
 }
 
-/// Why a queue does not take a consumer or give a message.
+/// Why a queue refuses a consumer or a `basic.get`, or a node cannot serve a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum WireFault {
     ExclusiveUse,
     SingleActiveConsumerGet,
     TooManyConsumers,
     ConsumerExists,
-    /// The node does not lead the queue, or does not know it.
+    /// The node does not lead the queue, does not know it, or cannot serve the call yet.
     NotHere,
 }
 
-/// What a call answers.
+/// The response to a [`Call`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Answer {
     Attached,
@@ -87,7 +91,7 @@ pub(crate) enum Answer {
         message: WireMessage,
     },
     Fault(WireFault),
-    /// Where the node's own copy of the queue stands.
+    /// The status of the responding node's replica of the queue.
     Copy {
         term: u64,
         last_index: u64,
@@ -96,12 +100,12 @@ pub(crate) enum Answer {
         messages: u64,
         votes: bool,
     },
-    /// What the node's informant says.
+    /// The response of the node's query handler.
     Told(Bytes),
     /// The result of a backup step, or why it failed.
     Backup(Result<Reply, String>),
     // From here on: `Skill::ExtendedStats`.
-    /// As `Copy`, with the commit index.
+    /// Like `ReplicaStatus`, with the commit index.
     ExtendedCopy {
         term: u64,
         last_index: u64,
@@ -113,7 +117,7 @@ pub(crate) enum Answer {
     },
 }
 
-/// A consumer with its channel, and the deliveries that it has in hand already.
+/// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Attach {
     pub(super) holder: u64,
@@ -122,10 +126,10 @@ pub(crate) struct Attach {
     pub(super) held: Vec<u64>,
 }
 
-/// What is asked of the node that decides in a queue.
+/// A request that expects a [`CallResponse`]. Most go to the leader of a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Adds a consumer, which goes by its number.
+    /// Adds a consumer, using its id as the consumer tag.
     Attach(Attach),
     Counts,
     Purge,
@@ -133,22 +137,22 @@ pub(crate) enum Call {
         holder: u64,
         no_ack: bool,
     },
-    /// Asked of any member.
+    /// Requests the status of a replica. It can be sent to any member.
     Copy,
-    /// Asked of the node's informant, about no queue.
+    /// A query for the node's query handler. It concerns no queue.
     Tell(Bytes),
-    // From here on known to programs that run errands.
+    // From here on: protocol version 9 (forwarded queue operations).
     /// Adds a consumer with the tag that its client knows.
     AttachAs(Attach, String),
-    /// As `Counts`, and the queue is declared again: it is in use.
+    /// Like `Counts`, and marks the queue as used because a client has declared it again.
     Declared,
-    /// As `Counts`, and it is about to be deleted if these conditions hold.
+    /// Like `Counts`, and prepares the queue for deletion if these conditions hold.
     EndIf {
         unused: bool,
         empty: bool,
     },
     // From here on: `Skill::Backups`.
-    /// One step of the backup with this id; about no queue.
+    /// Runs one step of the backup with this id. It concerns no queue.
     Backup {
         id: u64,
         step: Step,
@@ -192,138 +196,142 @@ pub(super) enum Wire {
         consumer: u64,
         why: u8,
     },
-    /// To the consumer's node.
+    /// To the consumer's node: a delivery.
     Deliver {
         consumer: u64,
         entry: u64,
         redelivered: bool,
         message: WireMessage,
     },
-    /// To the consumer's node: the queue has ended it.
+    /// To the consumer's node: the queue has cancelled the consumer.
     Cancelled {
         consumer: u64,
     },
-    /// To the channel's node: a delivery was not acknowledged in time.
+    /// To the channel's node: a delivery was not acknowledged in time, so the channel must be
+    /// closed.
     TimedOut {
         holder: u64,
         timeout_ms: u64,
     },
-    /// To the node of clients: what it has attached here is void.
+    /// The sender may have dropped the receiver's consumers, which must be attached again.
     Renew,
-    /// A batch for queues that live on the node.
+    /// A batch of publishes for classic queues on the receiver.
     Publish {
         number: u64,
         batch: Bytes,
     },
-    /// What became of it: the places of the messages that were refused.
+    /// The result of a `Publish`, with the positions of the rejected messages.
     Published {
         number: u64,
         refused: Vec<u32>,
     },
-    /// Leaders should be spread evenly, now.
+    /// Asks the receiver to rebalance the groups that it leads now.
     Rebalance,
-    /// What tenants with limits have open on the node that says so.
+    /// The sender's usage for each tenant that has limits.
     Open(OpenByTenant),
-    /// As `Renew`, for the queues of one group.
+    /// Like `Reattach`, for the queues of one group.
     RenewGroup {
         stream: u32,
     },
-    // From here on known to programs that answer roll calls.
-    /// The new leader of the group wants to know what clients of the node have in hand.
+    // From here on: protocol version 3 (resync).
+    /// From a group's new leader: asks for the receiver's unacknowledged deliveries and uncommitted
+    /// settlements.
     RollCall {
         group: u32,
     },
-    /// All that is to be said to the group's leader is said.
+    /// To the group's leader: the sender's resync response is complete.
     Present {
         group: u32,
     },
-    /// Clients settled this under an earlier leader.
+    /// Settlements that clients made under an earlier leader.
     SettledBefore {
         queue: u64,
         entries: Vec<u64>,
         how: WireSettlement,
     },
-    /// A channel has this in hand, and no consumer that would bring it along.
+    /// Unacknowledged deliveries of a channel that belong to no attached consumer.
     InHand {
         queue: u64,
         holder: u64,
         channel: u16,
         entries: Vec<u64>,
     },
-    /// Wants to know when all that the node has settled in the group is in the log.
+    /// To the group's leader: asks to be notified when all settlements that the sender has sent to
+    /// the group are committed.
     Mark {
         group: u32,
         mark: u64,
     },
-    /// It is.
+    /// The response to a `BarrierRequest`: those settlements are committed.
     Marked {
         group: u32,
         mark: u64,
     },
-    /// How full a queue is that the node publishes to.
+    /// The depth of a queue that the receiver may publish to.
     Size {
         queue: u64,
         messages: u64,
         bytes: u64,
     },
-    /// What queues hold and did that the node decides in.
+    /// The statistics of queues that the sender leads.
     Figures(Vec<(u64, Figures)>),
-    // From here on known to programs that tell of changes.
-    /// The node that says so has applied a change of the metadata that the other one asked for.
+    // From here on: protocol version 4 (notification of applied metadata changes).
+    /// The sender has applied a metadata change that the receiver proposed.
     Applied {
         index: u64,
     },
-    /// A direct reply for a client of the node.
+    /// A direct reply for a client of the receiver.
     Reply {
         message: WireMessage,
     },
-    /// Whether the node that says so is short of memory, and of disk space: publishers wait on all nodes.
+    /// The sender's memory and disk alarms. They block publishers on all nodes.
     Alarms {
         memory: bool,
         disk: bool,
     },
-    // From here on known to programs that relay links.
-    /// To the leader of the metadata: how long is their log?
+    // From here on: protocol version 5 (relayed links and metadata leases).
+    /// To the metadata leader: requests a lease. `requested_ms` is the time on the sender's clock.
     HowFar {
         asked_ms: u64,
     },
-    /// So long, at the earliest when that was asked.
+    /// Grants a lease. `last_index` is the end of the leader's log at some time after the request.
     SoFar {
         asked_ms: u64,
         last_index: u64,
     },
-    // From here on known to programs whose leaders give leave.
-    /// Whether the node that says so wants to lead nothing.
+    // From here on: protocol version 6 (leadership transfer).
+    /// Whether the sender is in maintenance mode and must not lead.
     Maintenance {
         is_drained: bool,
     },
-    // From here on known to programs that excuse.
-    /// These nodes hold no lease on the metadata, and get none before they have applied this change.
+    // From here on: protocol version 7 (reports of nodes without a lease).
+    /// From the metadata leader: these nodes hold no lease, and cannot get one before they have
+    /// applied the change at `index`.
     Excused {
         index: u64,
         nodes: Vec<u64>,
     },
-    // From here on known to programs that run errands.
-    /// To the channel's node: these deliveries were late, and are back in their queue.
+    // From here on: protocol version 9 (forwarded queue operations).
+    /// To the channel's node: these deliveries timed out and have been requeued.
     Withdrawn {
         queue: u64,
         holder: u64,
         entries: Vec<u64>,
     },
-    /// The timeout of a delivery begins anew.
+    /// Restarts the acknowledgement timeout of a delivery.
     Extend {
         queue: u64,
         holder: u64,
         entry: u64,
     },
-    /// The application's reason for what it is about to do with a delivery.
+    /// The application's reason for how it is about to settle a delivery.
     Reason {
         queue: u64,
         holder: u64,
         entry: u64,
         reason: String,
     },
-    /// The deletion was refused.
+    /// Cancels a `PrepareDelete`, because the deletion was refused.
     Stay {
         queue: u64,
     },
@@ -340,10 +348,10 @@ pub(super) enum Wire {
         leader: LeaderState,
     },
     // From here on: `Skill::ExtendedStats`.
-    /// As `Figures`, each with the numbers of its `ResidentCounts`.
+    /// Like `QueueStats`, with the fields of each queue's `ResidentCounts`.
     ExtendedFigures(Vec<(u64, Figures, [u64; 4])>),
     // From here on: `Skill::Routing`.
-    /// As `Reply`, for a message whose routing key need not be the address.
+    /// Like `DirectReply`, for a message whose routing key may differ from the reply address.
     ReplyTo {
         name: String,
         message: WireMessage,

@@ -1,4 +1,4 @@
-//! What crosses a link and what it means here, both ways.
+//! Conversions between the types of `protocol` and the broker's own types.
 
 use broker_core::queue::{Consumer, DiscardCause, QueueFault, ReturnCause, Settlement};
 use bytes::Bytes;
@@ -76,7 +76,7 @@ impl WireFault {
             QueueFault::SingleActiveConsumerGet => Self::SingleActiveConsumerGet,
             QueueFault::TooManyConsumers => Self::TooManyConsumers,
             QueueFault::ConsumerExists => Self::ConsumerExists,
-            // Whoever asks again soon hears that it is gone.
+            // The caller retries and soon finds that the queue is gone.
             QueueFault::BeingDeleted => Self::NotHere,
         }
     }
@@ -101,7 +101,7 @@ impl WireMessage {
         }
     }
 
-    /// As a message that is published.
+    /// Returns the message in the form used for publishing.
     pub(super) fn published(&self) -> NewMessage<'_> {
         NewMessage {
             exchange: &self.exchange,

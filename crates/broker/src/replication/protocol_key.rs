@@ -1,8 +1,9 @@
-//! A routing key on a link between nodes.
+//! The encoding of a routing key in messages between nodes.
 //!
-//! Release 0.1.0 reads it as text in the escaped form (see `routing_key`), which is the key itself
-//! for nearly all keys. Any other key is sent behind a byte that no text begins with. Such a key is
-//! only stored once all nodes have `Skill::Routing`, so it never reaches a node without.
+//! Release 0.1.0 reads the key as text in the escaped form (see `format::routing_key`), which for
+//! nearly all keys is the key itself. Any other key is prefixed with a byte that cannot start UTF-8
+//! text. Such a key is only stored once all nodes have `Skill::Routing`, so it never reaches a node
+//! that lacks it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use crate::format::routing_key::{self, RoutingKey};
 
 const RAW: u8 = 0xFF;
 
-/// Encoded as a string is: a length and the bytes.
+/// Has the same encoding as a string: a length, then the bytes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct WireKey(Bytes);

@@ -1,5 +1,5 @@
-//! The state machine of a replicated group of queues: what a member does as a follower, and when the
-//! leader changes. The leader applies batches through `engine::apply`.
+//! The state machine of a replicated group of queues: what a member does as a follower, and when
+//! the leader changes. The leader applies batches through `engine::apply`.
 
 use std::sync::{Arc, Weak};
 
@@ -49,7 +49,8 @@ impl ReplicatedGroup {
         self.local.stream()
     }
 
-    /// A node that is no member never applies its batches.
+    /// Tells admission control that a batch has completed, if this node is not a member of the
+    /// group. A non-member never applies the batches that it forwards.
     fn landed_outside(&self, replication: &Replication, payload: &[u8]) {
         if let Some(group) = group_of(self.stream())
             && !replication.has_copy(replication.me(), Lane::Replicated(group))
@@ -58,7 +59,8 @@ impl ReplicatedGroup {
         }
     }
 
-    /// Takes in what the leader decided.
+    /// Applies a committed batch as a follower, which records the leader's decisions and runs no
+    /// queue rules.
     fn keep(&self, replication: &Replication, entry: &CommittedEntry) {
         let Some(at) = entry.at else {
             tracing::error!(
@@ -161,7 +163,8 @@ impl StateMachine for ReplicatedGroup {
         });
     }
 
-    /// A message gets the time to live that its queue has when it is taken in.
+    /// Asks a follower without a metadata lease to wait, because a message gets the TTL that its
+    /// queue has when the message is applied.
     fn awaits_news(&self) -> bool {
         self.replication()
             .is_some_and(|replication| !replication.is_up_to_date())
@@ -171,8 +174,9 @@ impl StateMachine for ReplicatedGroup {
         self.local.fail(why);
     }
 
-    /// Not while batches wait for the news of their queue, as after a start: the roll call would tell of acks for messages
-    /// that are not there yet, and they would be delivered again.
+    /// Returns `false` while batches wait for the declaration of their queue, as happens after a
+    /// start. If this node began to lead then, the resync would replay acks for messages that are
+    /// not enqueued yet, and those messages would be delivered again.
     fn is_complete(&self) -> bool {
         !self
             .replication()
@@ -214,7 +218,8 @@ impl Leadership for RaftGroup<ReplicatedGroup> {
     }
 }
 
-/// What the leader before this one decided last comes as a batch of another node.
+/// Applies the removals and requeues in a batch from another node. They are the previous leader's
+/// last decisions, which that node forwards after stepping down.
 fn take_over(replication: &Replication, payload: &[u8]) {
     for command in Commands::of(payload).into_iter().flatten().flatten() {
         match command {
@@ -239,7 +244,7 @@ fn take_over(replication: &Replication, payload: &[u8]) {
     }
 }
 
-/// An answer of the leader about a batch: the places of the messages that it refused.
+/// Decodes the leader's response to a forwarded batch: the positions of the rejected messages.
 pub(crate) fn refused_places(answer: &Bytes) -> Vec<usize> {
     answer
         .chunks_exact(4)

@@ -1,7 +1,8 @@
-//! Calls to the node that decides in a queue: found by who leads its group, and looked for as long as nobody
-//! does.
+//! Sends messages and calls to other nodes, and locates the leader of a queue.
 //!
-//! Knows nodes, calls and answers; not consumers, which stay where they are attached (`proxy::consumer`).
+//! [`Replication::send_to`] sends a one-way message. `call` waits for a response. `call_leader`
+//! also finds the queue's leader, and retries while there is none. Consumers need lasting state at
+//! the leader, which `proxy::consumer` manages.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -19,22 +20,23 @@ use super::protocol::{self, Answer, Call, Wire, WireFault};
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::queue::{Lane, Queue};
 
-/// How soon a leader is looked for again: at first it has most likely not heard yet of a queue that is new.
+/// The first delay before a call to a leader is retried. It is short, because the most likely cause
+/// is that the leader has not yet applied the declaration of a new queue.
 const SEARCH_AFTER_MIN: Duration = Duration::from_millis(1);
 const SEARCH_AFTER_MAX: Duration = Duration::from_millis(50);
 
-/// Which node decides in a queue.
+/// Where the leader of a queue is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// This one.
+    /// This node leads the queue.
     Here,
-    /// That one.
+    /// Another node leads the queue.
     At(NodeId),
-    /// Nobody at the moment.
+    /// No leader is known at the moment.
     Nowhere,
 }
 
-/// What this node waits for from others.
+/// The calls that wait for a response from another node.
 #[derive(Default)]
 pub(super) struct Calls {
     numbers: CallNumbers,
@@ -44,7 +46,7 @@ pub(super) struct Calls {
 impl Calls {
     pub(super) fn answered(&self, number: u64, answer: Answer) {
         if let Some((_, waiting)) = self.waiting.lock().remove(&number) {
-            // Whoever asked may have given up.
+            // The caller may have timed out.
             let _ = waiting.send(answer);
         }
     }
@@ -54,7 +56,7 @@ impl Calls {
     }
 }
 
-/// Why a call came to nothing.
+/// Why a call to a queue's leader failed.
 pub(crate) enum CallError {
     Fault(QueueFault),
     Refused(Refusal),
@@ -67,7 +69,7 @@ pub(super) fn leaderless(queue: &Queue) -> Refusal {
 }
 
 impl Replication {
-    /// Which node decides in the queue.
+    /// Returns where the queue's leader is.
     pub(crate) fn place(&self, queue: &Queue) -> Place {
         match queue.lane {
             Lane::Group(_) | Lane::Inline => Place::Here,
@@ -132,8 +134,9 @@ impl Replication {
         answer
     }
 
-    /// Asks whoever decides in the queue, and looks for it as long as nobody does. Answers who it was in the
-    /// end, and what it said; `None` when it is this node.
+    /// Calls the queue's leader, and retries until there is one that can serve the call or the time
+    /// limit is reached. Returns the node that responded and its response, or `None` if this node
+    /// leads the queue.
     pub(super) async fn ask_place(
         &self,
         queue: &Queue,
@@ -144,7 +147,8 @@ impl Replication {
         let mut pause = SEARCH_AFTER_MIN;
         loop {
             match self.place(queue) {
-                // What somebody else has in hand must not be got.
+                // Wait while the group is fenced: `basic.get` could return a message that another
+                // client holds.
                 Place::Here if is_get && self.withholds(queue.lane) => {}
                 Place::Here => return Ok(None),
                 Place::At(node) => match self.ask(node, queue.id, call.clone()).await {
@@ -157,7 +161,8 @@ impl Replication {
             if self.queue(queue.id).is_none() {
                 return Err(CallError::Fault(QueueFault::BeingDeleted));
             }
-            // rabbitmq: a queue with one home is away with it, and nobody waits for that.
+            // rabbitmq: a classic queue is unavailable while its home node is down, and operations
+            // on it fail at once.
             if let Lane::Away(_) = queue.lane
                 && let home = NodeId(queue.home.0)
                 && !self.links.is_up(home)

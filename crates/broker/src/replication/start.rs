@@ -19,13 +19,13 @@ use crate::base::error::OpenError;
 use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::log::leadership::Leadership;
 
-/// How long a node that starts for the first time waits for its groups to begin.
+/// How long a node that starts for the first time waits for its groups to be initialized.
 const BEGIN_TIME_MAX: Duration = Duration::from_secs(5);
 
 const BEGIN_LOOK: Duration = Duration::from_millis(5);
 
 impl Replication {
-    /// Opens the groups and the links. The journal must run.
+    /// Opens the links and the replica groups. The journal must be running.
     pub(crate) fn open(
         &self,
 
@@ -41,11 +41,11 @@ impl Replication {
                 "this node's data was restored or repaired; it votes once it has caught up, \
                  which requires all other nodes to run"
             );
-            // The groups log this before anything can flush a full journal.
+            // The groups must log the restore before anything can flush a full journal.
             journal.overdraw_once();
         }
         if options.alone {
-            // It has most likely filled up while the majority was missing.
+            // The journal has most likely filled up while there was no majority.
             journal.overdraw_once();
             self.identity().start_new_cluster()?;
         }
@@ -143,7 +143,8 @@ impl Replication {
             })
     }
 
-    /// Members of a group: those nodes, counted round from the group's number.
+    /// Returns the initial members of a group: consecutive configured nodes in id order, starting
+    /// at an offset given by the group's number and wrapping around.
     fn members_of(&self, group: u32) -> Vec<NodeId> {
         let mut nodes: Vec<u64> = self.options.members.iter().map(|m| m.node).collect();
         nodes.sort_unstable();
@@ -153,13 +154,16 @@ impl Replication {
         round.map(|node| NodeId(*node)).collect()
     }
 
-    /// A change that this node has asked for since its start is applied, and so are all before it.
+    /// Marks the start as complete. Call once a change that this node proposed since its start has
+    /// been applied, because all earlier changes have then been applied too.
     pub(crate) fn has_started(&self) {
         self.identity().set_blank(false);
         self.finish_start();
     }
 
-    /// Whoever hears that all nodes are ready may take one away. Bounded by [`BEGIN_TIME_MAX`]: one may be gone already.
+    /// Waits until all queue groups are initialized, because an operator who sees that all nodes
+    /// are ready may stop one. Waits at most [`GROUP_INIT_TIMEOUT`], because a node may already be
+    /// down.
     pub(crate) async fn await_groups(&self) {
         let end = Instant::now() + BEGIN_TIME_MAX;
         while !self.groups().all(|group| group.has_begun()) && Instant::now() < end {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Replication;
 
 impl Replication {
-    /// Does what is due for guests and attachments. Called by the ticker.
+    /// Runs the periodic work of the cluster protocols. Called by the broker's tick task.
     pub(crate) fn tend_links(self: &Arc<Self>) {
         self.inward.resume(self);
         self.tend_attachments();
@@ -18,7 +18,7 @@ impl Replication {
         self.tend_alarms();
         self.tend_knowledge();
         match self.maintenance.is_drained() {
-            // An election may have chosen it.
+            // A drained node can still win an election.
             true => drop(self.give_up_leading()),
             false => self.tend_balance(),
         }

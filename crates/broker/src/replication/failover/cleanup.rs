@@ -1,7 +1,7 @@
-//! What is put right some seconds after nodes or leaders have gone: dead letters that found no way are tried again, and
-//! queues that cannot come back are deleted.
+//! Cleanup that runs some seconds after a node or a leader was lost. It retries dead letters whose
+//! targets were unreachable, and deletes queues that cannot come back.
 //!
-//! Knows for how many looks, a second each, something has been so; not why.
+//! Times are counted in calls of the tick, which runs once a second.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,9 +12,11 @@ use parking_lot::Mutex;
 
 use crate::replication::Replication;
 
-/// When dead letters are tried again, counted from the last change of the ways. A node that starts takes its time.
+/// When dead letters are retried, in seconds after the last reconnect or lost leader. The later
+/// retries allow for a node that is slow to start.
 const RETRIES_AFTER_S: [u32; 4] = [1, 3, 8, 20];
-/// How long a node is missed before its transient queues are. A cut link is gone round within this time.
+/// How long a node must be unreachable before its transient queues are deleted. A broken link is
+/// relayed through another node within this time.
 const ORPHANED_AFTER_S: u32 = 8;
 
 #[derive(Default)]
@@ -24,12 +26,13 @@ pub(in crate::replication) struct Aftermath {
 }
 
 impl Replication {
-    /// A link is new, or a leader has gone with batches of this node.
+    /// Restarts the dead-letter retry schedule. Called after a reconnect, and when a leader was
+    /// lost with batches of this node.
     pub(crate) fn ways_changed(&self) {
         self.aftermath.calm_s.store(0, Ordering::Relaxed);
     }
 
-    /// Called by the ticker, once a second.
+    /// Retries dead letters, deletes orphaned queues and sends queue depths. Called once a second.
     pub(crate) fn tend_aftermath(&self) {
         let calm_s = self.aftermath.calm_s.fetch_add(1, Ordering::Relaxed) + 1;
         if RETRIES_AFTER_S.contains(&calm_s) {
@@ -39,7 +42,11 @@ impl Replication {
         self.spread_sizes();
     }
 
-    /// As long as they are bound, all that is routed to them is refused, whatever other queues take it.
+    /// Deletes the transient queues of nodes that have been unreachable for too long. Only the
+    /// metadata leader does this.
+    ///
+    /// While such a queue is still bound, every publish that is routed to it is nacked, even if
+    /// other queues accept it.
     // rabbitmq: transient and exclusive queues of a node that goes down are deleted
     fn delete_orphans(&self) {
         let decides = self.metadata().is_some_and(|group| group.leads_surely());

@@ -1,17 +1,20 @@
-//! A leader hands out messages only while a majority has lately said that it leads. One that stood still, or whose disk
-//! does, learns late that it was replaced: by then its messages may be acknowledged under the next one.
+//! Resumes deliveries in groups that were fenced.
 //!
-//! `log::leadership` makes the check. This module runs the queues again when the doubt is over.
+//! A leader delivers only while a majority has recently confirmed its leadership. A leader whose
+//! process was paused, or whose disk stalled, learns late that it has been replaced. By then its
+//! messages may have been acknowledged under the next leader.
+//!
+//! `log::leadership` makes the check. This module runs the queues again once the check passes.
 
 use crate::format::ids::stream_of;
 use crate::queue::Lane;
 use crate::replication::Replication;
 
 impl Replication {
-    /// Deliveries go on where the doubt is over. Called by the ticker.
+    /// Runs the queues of the groups that are no longer fenced. Called on each tick.
     pub(in crate::replication) fn tend_withheld(&self) {
         let waiting = self.leaders.take_fenced();
-        // To ask puts it on the list again.
+        // The check puts a group that still lacks its lease back on the list.
         let free = waiting
             .into_iter()
             .filter(|group| !self.withholds(Lane::Replicated(*group)));

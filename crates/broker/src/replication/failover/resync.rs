@@ -1,9 +1,13 @@
-//! A new leader calls the roll: it delivers nothing before the nodes that can be reached have said what
-//! their clients have in hand and what they have settled. So what one client holds goes to no other, and
-//! what was settled under the leader before does not come again.
+//! The resync, in which a new leader collects the unacknowledged deliveries and the uncommitted
+//! settlements of all reachable nodes before it delivers anything.
 //!
-//! A node answers once its consumers are attached to the new leader; one that says nothing is not waited
-//! for for long.
+//! This keeps a message that one client holds from going to another, and a message that was settled
+//! under the previous leader from being delivered again. The parent module describes the whole
+//! protocol.
+//!
+//! The leader calls [`Replication::start_resync`]. Each node, including the leader itself, responds
+//! in `respond_to_resyncs` once its consumers are attached to the new leader. The leader waits at
+//! most [`RESYNC_TIMEOUT`] for a response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,15 +26,15 @@ use crate::queue::{After, Lane, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};
 
-/// How long a leader waits for a node that does not answer.
+/// How long a new leader waits for a node that does not respond.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The roll call of one group, on the node that leads it.
+/// The leader's side of the resync of one group.
 pub(crate) struct RollCall {
-    /// Nothing is delivered. So it is from the moment when a node ceases to lead until all have answered it
-    /// when it leads again.
+    /// Whether deliveries are blocked. It is set initially and whenever this node steps down, and
+    /// cleared when a resync that it started as the leader has ended.
     is_open: AtomicBool,
-    /// How often the node has ceased to lead.
+    /// How often this node has stepped down as the leader.
     falls: AtomicU64,
     missing: Mutex<Option<Missing>>,
 }
@@ -56,7 +60,7 @@ impl RollCall {
         *self.missing.lock() = Some(Missing { nodes, until });
     }
 
-    /// The node leads no more.
+    /// Records that this node no longer leads the group, and cancels a running resync.
     pub(crate) fn fall(&self) {
         let mut missing = self.missing.lock();
         *missing = None;
@@ -64,7 +68,8 @@ impl RollCall {
         self.falls.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Strikes nodes off the list. When that ends the roll call, answers who has not said a word.
+    /// Stops waiting for the nodes that `is_there` selects. If the resync ends, because no node is
+    /// left or it has timed out, returns the nodes that did not respond.
     fn strike(&self, is_there: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
         let mut missing = self.missing.lock();
         let Missing { nodes, until } = missing.as_mut()?;
@@ -77,32 +82,35 @@ impl RollCall {
         silent
     }
 
-    /// Whether deliveries wait for the answers of other nodes.
+    /// Returns whether deliveries are blocked until a resync has ended.
     pub(in crate::replication) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
 }
 
-/// Roll calls of leaders that this node has not answered, by group, and whether it has begun to.
+/// The resyncs that this node still has to respond to. For each group, it holds the leader and
+/// whether the first part of the response has been sent.
 #[derive(Default)]
 pub(in crate::replication) struct Unanswered(Mutex<BTreeMap<u32, (NodeId, bool)>>);
 
 impl Replication {
-    /// This leader may have missed whatever it was told so far.
+    /// Schedules a full response to this leader, which may have missed everything that was sent so
+    /// far.
     fn owe_answer(&self, group: u32, leader: NodeId) {
-        // At once: its next word may be that a mark is in the log, and the settles before that would be forgotten.
+        // Reset now. The leader's next message may confirm an earlier barrier, which would discard
+        // the settlements before that barrier.
         self.settled.begin(group);
         self.unanswered.0.lock().insert(group, (leader, false));
     }
 
-    /// How often this node has ceased to lead the group.
+    /// Returns how often this node has stepped down as the leader of the group.
     pub(super) fn falls(&self, group: u32) -> u64 {
         self.group(group).map_or(0, |group| {
             group.machine().roll_call().falls.load(Ordering::Acquire)
         })
     }
 
-    /// This node leads the group from here on.
+    /// Starts the resync of a group that this node has just begun to lead.
     pub(crate) fn call_roll(&self, group: u32, roll_call: &RollCall) {
         self.hearsay.look_at_all();
         let others = self.other_nodes().into_iter();
@@ -115,13 +123,13 @@ impl Replication {
         for node in others {
             self.say(node, &Wire::RollCall { group });
         }
-        // Answered by the next look at the attachments: the caller has locks.
+        // The caller holds locks, so this node's own response is left to the next tick.
         self.owe_answer(group, me);
     }
 
-    /// The leader of a group wants to know what clients of this node have in hand.
+    /// Handles a resync request from the leader of a group.
     pub(in crate::replication) fn heard_roll_call(&self, leader: NodeId, group: u32) {
-        // An answer for a group that does not exist would be owed for ever.
+        // A response for a group that does not exist would stay pending forever.
         if (1..=self.group_count).contains(&group) {
             self.owe_answer(group, leader);
         }
@@ -130,8 +138,9 @@ impl Replication {
         }
     }
 
-    /// The link to this node is new. What was said over the old one may be lost, and it has taken back what clients of
-    /// this node had in hand: it hears all that a new leader would.
+    /// Schedules a full resync response for every group that `node` leads, after its link was
+    /// re-established. Messages on the old link may have been lost, and `node` has requeued the
+    /// unacknowledged deliveries of this node's clients.
     pub(in crate::replication) fn answer_anew(&self, node: NodeId) {
         if !self.links.has(node, Skill::RollCalls) {
             return;
@@ -141,18 +150,21 @@ impl Replication {
         }
     }
 
-    /// Answers roll calls as far as consumers are where they belong.
+    /// Advances the pending resync responses. A response is completed once all consumers of the
+    /// group's queues are attached to its leader.
     pub(in crate::replication) fn answer_roll_calls(&self) {
         let unanswered = self.unanswered.0.lock().clone();
         for (group, (leader, begun)) in unanswered {
-            // It may be a leader that this node has not heard of yet.
+            // The request may be from a leader that this node's Raft member does not know yet.
             if self.leader_of(group) != Some(leader) {
                 continue;
             }
             if !begun {
-                // Once more: a settle that was being sent when the answer became owed has counted as told since.
+                // Reset again: a settlement that was being sent when the response was scheduled has
+                // been marked as sent since then.
                 self.settled.begin(group);
-                // They are among the settled.
+                // Unsent acks and discards are also in the settlement buffer, which is replayed
+                // below.
                 self.unsent.forget(|settle| {
                     !matches!(settle.how, Settlement::Requeue(_)) && self.is_of(settle.queue, group)
                 });
@@ -161,7 +173,8 @@ impl Replication {
             }
             let there = self.is_attached(group, leader);
             if there {
-                // No consumer takes anything from the leader before any more: here is what came since.
+                // No consumer accepts deliveries from the previous leader any more. Replay the
+                // settlements that were added in the meantime.
                 self.tell_settled_before(group, leader);
             }
             let mut unanswered = self.unanswered.0.lock();
@@ -181,7 +194,8 @@ impl Replication {
         }
     }
 
-    /// Who leads a group, and knows it.
+    /// Returns the leader of a group. This node counts as the leader only once its state machine
+    /// has begun to lead.
     pub(in crate::replication) fn leader_of(&self, group: u32) -> Option<NodeId> {
         let own = self.group(group)?;
         match own.is_leading() {
@@ -190,7 +204,7 @@ impl Replication {
         }
     }
 
-    /// Tells a leader what clients of this node have settled and it has not heard.
+    /// Sends a leader the buffered settlements that have not been sent to it.
     pub(in crate::replication) fn tell_settled_before(&self, group: u32, leader: NodeId) {
         for (queue, entries, how) in self.settled.untold(group, leader) {
             if leader == self.me() {
@@ -208,7 +222,7 @@ impl Replication {
         }
     }
 
-    /// Clients settled these messages under an earlier leader.
+    /// Applies settlements that clients made under an earlier leader.
     pub(crate) fn settled_before(&self, queue: QueueId, entries: &[EntryId], how: Settlement) {
         if let Some(queue) = self.queue(queue) {
             let mut after = After::default();
@@ -217,8 +231,8 @@ impl Replication {
         }
     }
 
-    /// Tells of deliveries that no consumer brings along: those of `basic.get`, and of consumers that were
-    /// cancelled.
+    /// Reports the unacknowledged deliveries that no reattached consumer covers: those from
+    /// `basic.get` and those of cancelled consumers.
     fn tell_in_hand(&self, group: u32, leader: NodeId) {
         let mut holders: Vec<Arc<Holder>> = Vec::new();
         for session in &self.sessions {
@@ -241,7 +255,8 @@ impl Replication {
                 self.hold_loose(&holder, &loose);
                 continue;
             }
-            // Under the lock: the channel's end, if it comes, is said behind it.
+            // Send under the lock, so that if the channel closes, its detach message follows this
+            // one.
             for (queue, entries) in loose.iter().filter(|_| deliveries.open) {
                 let in_hand = Wire::InHand {
                     queue: queue.0,
@@ -263,7 +278,8 @@ impl Replication {
         }
     }
 
-    /// Whether all consumers at the group's queues are attached to this leader, and nothing waits to be said.
+    /// Returns whether all consumers of the group's queues are attached to this leader, and no
+    /// settlements for those queues are unsent.
     fn is_attached(&self, group: u32, leader: NodeId) -> bool {
         let mut own = self.attachments.iter();
         own.all(|own| own.queue.lane != Lane::Replicated(group) || own.is_at(leader))
@@ -275,12 +291,13 @@ impl Replication {
         queue.is_some_and(|queue| queue.lane == Lane::Replicated(group))
     }
 
-    /// A node has said all that there is to say.
+    /// Handles a node's message that its resync response is complete.
     pub(in crate::replication) fn heard_present(&self, from: NodeId, group: u32) {
         self.strike_off(group, |node| node == from);
     }
 
-    /// Waits no longer for nodes that are gone or late. Called by the ticker.
+    /// Stops waiting for nodes that are unreachable or have not responded in time. Called on each
+    /// tick.
     pub(in crate::replication) fn tend_roll_calls(&self) {
         let me = self.me();
         for group in 1..=self.group_count {
@@ -308,7 +325,8 @@ impl Replication {
         }
     }
 
-    /// A channel that ended while something was attached for it: it must not hold anything.
+    /// Detaches a channel from a queue if the channel has closed. It may have closed while a
+    /// consumer or deliveries were being restored for it, and must not keep any messages.
     pub(in crate::replication) fn end_if_closed(&self, queue: &Arc<Queue>, holder: &Holder) {
         if holder.deliveries.lock().open {
             return;
@@ -319,7 +337,7 @@ impl Replication {
         self.carry_out(queue, after);
     }
 
-    /// A channel of another node has these in hand.
+    /// Marks these messages as unacknowledged deliveries of a channel on another node.
     pub(in crate::replication) fn guest_holds(
         &self,
         from: NodeId,

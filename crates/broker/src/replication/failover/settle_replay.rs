@@ -1,8 +1,14 @@
-//! What clients of this node have settled and the log of the queue's group may not have yet. A leader that
-//! falls takes settles with it that it did not live to commit; the next one is told of them (`resync`).
+//! Buffers the settlements of this node's clients until they are committed, so that they can be
+//! replayed to a new leader.
 //!
-//! Each settle remembers which leader heard of it; another one is told again. The leader says when all before
-//! a mark is in the log: one word for all settles of dozens of milliseconds.
+//! A leader that fails loses the settlements that it has not committed. Each node therefore keeps
+//! its clients' acks and discards, and records which leader each one was sent to. Any other leader
+//! is sent them again, normally during its resync (`resync`).
+//!
+//! To empty the buffer, the node periodically asks the leader for a *barrier*. The leader stages an
+//! empty command behind the settlements that it has received. It confirms the barrier when that
+//! command is committed, unless it has stepped down in between. One barrier covers all settlements
+//! of some tens of milliseconds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -23,61 +29,67 @@ use crate::queue::{Lane, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
-/// Settles of one group that are remembered: some megabytes, and more than a leader commits in many
-/// seconds. Beyond it the oldest are forgotten, and their messages may come again.
+/// The maximum number of buffered settlements per group. That is a few megabytes, and more than a
+/// leader commits in many seconds. Beyond it the oldest are dropped, and their messages may be
+/// redelivered.
 const SETTLED_KEPT_MAX: usize = 1 << 20;
-/// A word of the leader may be lost with its link.
+/// How long to wait before requesting another barrier. A request or its confirmation may be lost
+/// when a link breaks.
 const MARK_AGAIN: Duration = Duration::from_secs(1);
 
-/// A channel that ends waits no longer for its settles: their group lacks a majority. Counted from its end and not from
-/// the settle, so that a close which is answered soon always means that they are committed.
+/// How long a closing channel waits for its settlements to be committed. After that, their group is
+/// assumed to lack a majority.
+///
+/// The time counts from the close and not from the settlement, so a prompt reply to a close always
+/// means that the settlements are committed.
 const AWAITED_FOR: Duration = Duration::from_secs(3);
 
 type Entries = SmallVec<[EntryId; 2]>;
 
-/// By group.
+/// The settlements of this node's clients that are not known to be committed, by group.
 #[derive(Default)]
 pub(in crate::replication) struct Settled {
     groups: DashMap<u32, OfGroup>,
     marks: CallNumbers,
-    /// Held by whoever says what is due: a mark must not pass what counts as told.
+    /// Held while replays and barrier requests are sent. A barrier request must not overtake
+    /// settlements that are already marked as sent.
     saying: Mutex<()>,
 }
 
 #[derive(Default)]
 struct OfGroup {
     runs: VecDeque<Run>,
-    /// Number of the first run.
+    /// The sequence number of the first run.
     first: u64,
     entries: usize,
     asked: Option<Mark>,
 }
 
-/// Settles of one channel's turn.
+/// The settlements that one channel made in one turn, for one queue and of one kind.
 struct Run {
     queue: QueueId,
     entries: Entries,
     how: Settlement,
-    /// The leader that has heard of it.
+    /// The leader that the run was sent to.
     told: Option<NodeId>,
 }
 
 struct Mark {
     mark: u64,
-    /// Number of the first run that is not before it.
+    /// The sequence number of the first run that the barrier does not cover.
     up_to: u64,
     since: Instant,
 }
 
-/// A run that is on its way to the leader.
+/// A buffered run that is being sent to the leader.
 pub(crate) struct Sending {
     group: u32,
     number: u64,
-    /// Who led before it left.
+    /// The leader of the group just before the run was sent.
     leader: Option<NodeId>,
 }
 
-/// The number of the last run of a channel, by group.
+/// The sequence number of a channel's latest run in each group.
 #[derive(Default)]
 pub(crate) struct LastSettles(BTreeMap<u32, u64>);
 
@@ -87,20 +99,20 @@ impl LastSettles {
     }
 }
 
-/// Settles of one queue and of one kind, for a leader that has not heard of them.
+/// Settlements of one queue and of one kind, to be replayed to a leader.
 pub(super) type SettledRun = (QueueId, Vec<EntryId>, Settlement);
 
-/// What there is to say to the leader of a group.
+/// What has to be sent to the leader of a group next.
 #[derive(Debug, PartialEq, Eq)]
 enum Due {
-    /// To ask whether its log has all before this mark.
+    /// A request for the barrier with this id.
     Mark(u64),
-    /// What another leader heard.
+    /// The settlements that have not been sent to this leader.
     Tell,
 }
 
 impl OfGroup {
-    /// Whether the run of this number is on its way into the log.
+    /// Returns whether the run with this sequence number is still buffered.
     fn awaits(&self, number: u64) -> bool {
         (self.first..self.first + self.runs.len() as u64).contains(&number)
     }
@@ -114,7 +126,7 @@ impl OfGroup {
 }
 
 impl Settled {
-    /// Answers the number of the run.
+    /// Buffers a run and returns its sequence number.
     fn keep(&self, group: u32, queue: QueueId, entries: &[EntryId], how: Settlement) -> u64 {
         let mut own = self.groups.entry(group).or_default();
         own.entries += entries.len();
@@ -140,7 +152,8 @@ impl Settled {
         }
     }
 
-    /// What there is to say, for each group that is led and has nothing unsent.
+    /// Returns the next action for each group that has buffered runs and no recent barrier request.
+    /// Groups for which `leader_of` returns `None` are skipped.
     fn due(
         &self,
         now: Instant,
@@ -176,7 +189,7 @@ impl Settled {
         due
     }
 
-    /// All before the mark is in the log.
+    /// Drops the runs that a committed barrier covers.
     pub(in crate::replication) fn logged(&self, group: u32, mark: u64) {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return;
@@ -188,7 +201,8 @@ impl Settled {
         }
     }
 
-    /// Somebody begins to lead. What leaders heard before, and say of marks, counts no more.
+    /// Marks all runs of a group as unsent and forgets its pending barrier. Called for each resync,
+    /// because what earlier leaders received or confirm no longer counts.
     pub(super) fn begin(&self, group: u32) {
         if let Some(mut own) = self.groups.get_mut(&group) {
             own.asked = None;
@@ -196,7 +210,8 @@ impl Settled {
         }
     }
 
-    /// What this leader has not heard; it counts as told from here on.
+    /// Returns the settlements that have not been sent to this leader, and marks them as sent to
+    /// it.
     pub(super) fn untold(&self, group: u32, leader: NodeId) -> Vec<SettledRun> {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return Vec::new();
@@ -221,7 +236,8 @@ impl Settled {
 }
 
 impl Replication {
-    /// Remembers what a client settles until the log has it; to be called before the queue is told.
+    /// Buffers a client's settlement until it is committed. Call before the settlement is passed to
+    /// the queue. Returns `None` if it does not need to be buffered.
     pub(crate) fn keep_settled(
         &self,
         queue: &Queue,
@@ -229,7 +245,7 @@ impl Replication {
         how: Settlement,
     ) -> Option<Sending> {
         match (queue.lane, how) {
-            // What is given back is back with any leader.
+            // A requeue needs no replay: a new leader treats the message as ready anyway.
             (Lane::Inline | Lane::Away(_) | Lane::Group(_), _) | (_, Settlement::Requeue(_)) => {
                 None
             }
@@ -241,7 +257,7 @@ impl Replication {
         }
     }
 
-    /// The queue has been told.
+    /// Records that a buffered settlement has been passed to the queue's leader.
     pub(crate) fn settled_is_sent(&self, sending: Option<Sending>) {
         if let Some(sending) = sending {
             let Sending {
@@ -253,9 +269,12 @@ impl Replication {
         }
     }
 
-    /// Messages that need no ack leave, for a client or for the node that has it: that settles them. Whoever gave
-    /// them knows it, if that is certain. To be called under the lock under which they leave: what is told to the next
-    /// leader must not miss them.
+    /// Buffers an ack for no-ack deliveries, which are settled when they are sent to a client or to
+    /// the client's node. `by` is the leader that delivered them, if that is certain. It needs no
+    /// replay.
+    ///
+    /// Call under the lock under which the messages are sent, so that a replay to the next leader
+    /// cannot miss them.
     pub(crate) fn taken_for_good(&self, queue: &Queue, entries: &[EntryId], by: Option<NodeId>) {
         if let Some(sending) = self.keep_settled(queue, entries, Settlement::Ack) {
             self.settled_is_sent(Some(Sending {
@@ -265,7 +284,7 @@ impl Replication {
         }
     }
 
-    /// Returns when the logs have all that a channel has settled, or take too long.
+    /// Waits until all settlements of a channel are committed, for at most [`CLOSE_TIMEOUT`].
     pub(crate) async fn log_settled(&self, last: &LastSettles) {
         let is_awaited = |(group, number): (&u32, &u64)| {
             let own = self.settled.groups.get(group);
@@ -278,7 +297,8 @@ impl Replication {
         }
     }
 
-    /// Asks leaders how far their logs are, and tells them what they have not heard. Called by the ticker.
+    /// Requests barriers from the leaders, and replays the settlements that they have not received.
+    /// Called on each tick.
     pub(in crate::replication) fn tend_settled(&self) {
         let Some(_alone) = self.settled.saying.try_lock() else {
             return;
@@ -290,7 +310,7 @@ impl Replication {
         };
         for (group, leader, due) in self.settled.due(Instant::now(), leader_of) {
             if leader != self.me() && !self.links.has(leader, Skill::RollCalls) {
-                // One of the release before never asks what was settled.
+                // A leader that runs a release without resyncs never asks for a replay.
                 if self.links.is_up(leader) {
                     self.settled.forget(group);
                 }
@@ -304,10 +324,12 @@ impl Replication {
         }
     }
 
-    /// Tells a node when all that it has settled in the group up to now is in the log.
+    /// Stages a barrier for a node. The node is notified once all settlements that it has sent to
+    /// the group so far are committed.
     pub(in crate::replication) fn mark_log(&self, from: NodeId, group: u32, mark: u64) {
         if self.leader_of(group) != Some(self.me()) {
-            // What was settled before the mark was not taken either; the next leader asks for it.
+            // The settlements before the barrier were not accepted either. The next leader collects
+            // them in its resync.
             return;
         }
         let receipt = MarkReceipt {
@@ -321,8 +343,9 @@ impl Replication {
         self.groups.mark(group, &self.pressure, origin);
     }
 
-    /// The mark has landed. It says nothing if this node has not led all the time since: settles before it
-    /// may have been lost.
+    /// Confirms a committed barrier to the node that requested it. Does nothing if this node has
+    /// stepped down since the request, because settlements before the barrier may then have been
+    /// lost.
     fn mark_landed(&self, from: NodeId, group: u32, mark: u64, falls: u64) {
         if self.falls(group) != falls {
             return;
@@ -334,13 +357,13 @@ impl Replication {
     }
 }
 
-/// A node's request to be told when its settlements are in the log.
+/// A node's request to be notified when its settlements are committed.
 struct MarkReceipt {
     replication: Weak<Replication>,
     from: NodeId,
     group: u32,
     mark: u64,
-    /// How often this node had ceased to lead the group when the request came.
+    /// How often this node had stepped down as the group's leader when the request arrived.
     falls: u64,
 }
 
@@ -370,7 +393,7 @@ mod tests {
         settled.keep(1, QueueId(7), entries, Settlement::Ack)
     }
 
-    /// The mark that the leader is asked about.
+    /// Returns the id of the barrier that is requested next.
     fn mark(settled: &Settled) -> u64 {
         match settled.due(Instant::now(), leader)[..] {
             [(1, LEADER, Due::Mark(mark))] => mark,

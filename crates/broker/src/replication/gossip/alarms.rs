@@ -1,7 +1,8 @@
-//! What one node is short of holds publishers on all of them: what is published anywhere may have to be stored there.
+//! Shares resource alarms between nodes. An alarm on one node blocks publishers on all nodes,
+//! because a message published anywhere may have to be stored on that node.
 //!
-//! Told when it changes, and to a node that comes.
-// rabbitmq: alarms are those of the cluster
+//! A node sends its alarms when they change and when a link comes up.
+// rabbitmq: alarms apply to the whole cluster
 
 use cluster::{NodeId, Skill};
 use parking_lot::Mutex;
@@ -9,12 +10,12 @@ use parking_lot::Mutex;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
-/// What the other nodes were told last: whether this one is short of memory, and of disk space.
+/// This node's memory and disk alarms as they were last sent to the other nodes.
 #[derive(Default)]
 pub(in crate::replication) struct AlarmsTold(Mutex<(bool, bool)>);
 
 impl Replication {
-    /// Tells the others of this node's alarms when they change. Called by the ticker.
+    /// Sends this node's alarms to the other nodes if they have changed. Called on each tick.
     pub(in crate::replication) fn tend_alarms(&self) {
         let now = self.flow.alarms.own();
         let before = std::mem::replace(&mut *self.alarms_told.0.lock(), now);

@@ -1,5 +1,8 @@
-//! Queues with a capacity hold publishers on nodes that have no copy of them as well: whoever decides in one says how
-//! large it is, with each answer to a batch and whenever that has changed.
+//! Sends the depth of queues that have a flow-control capacity to the nodes that have no replica of
+//! them.
+//!
+//! Such a queue must also block publishers on those nodes. Its leader sends the depth with each
+//! response to a batch, and whenever the depth has changed.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,10 +19,11 @@ use crate::replication::protocol::Wire;
 
 #[derive(Default)]
 pub(in crate::replication) struct Told {
-    /// What nodes without a copy were told last: messages and bytes. Bounded by the queues with a capacity, once for
-    /// each node.
+    /// The messages and bytes that were last sent to each node without a replica. At most one entry
+    /// per node for each queue with a capacity.
     sizes: Mutex<HashMap<(QueueId, NodeId), (u64, u64)>>,
-    /// Queues that have a limit, or had one a second ago: a look at all others would be a tenth of what idle ones cost.
+    /// The queues that have a capacity, or had one a second ago. Scanning all other queues as well
+    /// would make up a tenth of the cost of idle queues.
     limited: Mutex<HashSet<QueueId>>,
 }
 
@@ -35,7 +39,8 @@ fn size(queue: &Queue) -> (u64, u64) {
 }
 
 impl Replication {
-    /// Whether the node knows from its own copy how full queues of this lane are.
+    /// Returns whether `node` has its own replica of the queues with this driver, and so knows
+    /// their depth.
     pub(crate) fn has_copy(&self, node: NodeId, lane: Lane) -> bool {
         match lane {
             Lane::Replicated(group) => self
@@ -47,7 +52,8 @@ impl Replication {
         }
     }
 
-    /// Tells all who have no copy of it how full a queue is, if this node decides in it.
+    /// Sends a queue's depth to all nodes without a replica, if the queue has a capacity and this
+    /// node leads it.
     pub(crate) fn spread_size(&self, queue: &Queue) {
         if queue.gate.is_free() || self.is_away(queue) {
             return;
@@ -59,14 +65,16 @@ impl Replication {
         }
     }
 
-    /// The queue is new, or its settings are.
+    /// Starts tracking a queue if it has a capacity. Called when a queue is created or
+    /// reconfigured.
     pub(crate) fn note_limits(&self, queue: &Queue) {
         if !queue.gate.is_free() {
             self.told.limited.lock().insert(queue.id);
         }
     }
 
-    /// Finds who has not been told, since links, leaders or limits are new. Called once a second.
+    /// Sends the depth of every queue with a capacity to the nodes that lack it because a link, a
+    /// leader or a limit is new. Called once a second.
     pub(in crate::replication) fn spread_sizes(&self) {
         let limited = std::mem::take(&mut *self.told.limited.lock());
         for queue in limited.into_iter().filter_map(|id| self.queue(id)) {
@@ -75,12 +83,13 @@ impl Replication {
         }
     }
 
-    /// Another node publishes to the queue: it wants to know how full it is.
+    /// Sends a queue's depth to a node that may publish to it, unless that node already has the
+    /// current value.
     pub(in crate::replication) fn tell_size(&self, to: NodeId, queue: &Queue) {
         if queue.gate.is_free() || !self.links.has(to, Skill::RollCalls) {
             return;
         }
-        // Under the lock, so that an older size does not pass a newer one.
+        // Read and send under the lock, so that an older depth cannot overtake a newer one.
         let mut told = self.told.sizes.lock();
         let size = size(queue);
         if told.insert((queue.id, to), size) != Some(size) {
@@ -100,7 +109,7 @@ impl Replication {
         );
     }
 
-    /// Tells the others what has changed. Called by the ticker.
+    /// Sends the depths that have changed since they were last sent. Called on each tick.
     pub(in crate::replication) fn tend_sizes(&self) {
         let told = Vec::from_iter(self.told.sizes.lock().keys().copied());
         for (id, to) in told {
@@ -111,7 +120,7 @@ impl Replication {
         }
     }
 
-    /// A queue of another node is this large.
+    /// Handles the depth that the leader of a remote queue has reported.
     pub(in crate::replication) fn heard_size(&self, queue: QueueId, messages: u64, bytes: u64) {
         let queue = self.queue(queue);
         if let Some(queue) =
@@ -125,7 +134,8 @@ impl Replication {
         }
     }
 
-    /// A batch for queues of another node has its answer: nothing of it is under way.
+    /// Tells admission control that a batch for queues without a local replica has completed, so
+    /// its messages are no longer in flight.
     pub(crate) fn landed_away(&self, payload: &[u8]) {
         for command in Commands::of(payload).into_iter().flatten() {
             let Ok(Command::Publish {

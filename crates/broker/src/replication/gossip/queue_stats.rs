@@ -1,5 +1,5 @@
-//! What queues hold and did, in the words of the node that decides in them: so operators are told the same on
-//! every node. Told once a second, of queues where something has changed.
+//! Sends the counts and traffic of each queue from its leader to all other nodes, so that operators
+//! see the same statistics on every node. Changed statistics are sent once a second.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,23 +21,25 @@ use crate::replication::rpc::Place;
 use crate::stats::traffic::QueueTraffic;
 
 const EVERY: Duration = Duration::from_secs(1);
-/// Looks at changed queues between two looks at all: one that was deleted is forgotten then.
+/// The number of scans of only the changed queues between two full scans. A full scan also drops
+/// the entries of deleted queues.
 const LOOKS_AT_CHANGES: u32 = 60;
-/// Queues in one message: some ten thousand octets.
+/// The number of queues per message, which makes a message some tens of kilobytes.
 const AT_ONCE: usize = 512;
 
-/// The numbers of `QueueCounts` and `QueueTraffic`, in their order.
+/// The fields of `QueueCounts` and `QueueTraffic`, in declaration order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::replication) struct Figures {
     counts: [u64; 14],
     traffic: [u64; 8],
-    /// Not part of the encoding, which older nodes share: `Wire::ExtendedFigures` carries it.
+    /// Not part of the encoding, which older nodes also use. `Wire::ExtendedQueueStats` carries it
+    /// separately.
     #[serde(skip)]
     resident: ResidentCounts,
 }
 
 impl Figures {
-    /// Returns the largest of the numbers.
+    /// Returns the largest of the encoded values.
     pub(in crate::replication) fn largest(&self) -> u64 {
         self.counts
             .into_iter()
@@ -136,12 +138,13 @@ impl Figures {
     }
 }
 
-/// One entry a queue at most.
+/// The queue statistics received from, and sent to, other nodes. Each collection has at most one
+/// entry per queue.
 #[derive(Default)]
 pub(in crate::replication) struct Hearsay {
     heard: DashMap<QueueId, (NodeId, Figures)>,
     told: Mutex<Told>,
-    /// Queues that something has happened to, each once.
+    /// The queues whose statistics have changed since the last scan, without duplicates.
     changed: Mutex<Vec<QueueId>>,
 }
 
@@ -149,19 +152,19 @@ pub(in crate::replication) struct Hearsay {
 struct Told {
     figures: HashMap<QueueId, Figures>,
     at: Option<Instant>,
-    /// Looks until all queues are looked at, whatever has happened to them.
+    /// The number of scans left before the next full scan.
     rest: u32,
 }
 
 impl Hearsay {
-    /// Somebody has come who knows nothing yet.
+    /// Makes the next scan send all statistics, for a node that has just connected.
     pub(in crate::replication) fn tell_again(&self) {
         let mut told = self.told.lock();
         told.figures.clear();
         told.rest = 0;
     }
 
-    /// This node decides in other queues than before.
+    /// Makes the next scan a full one, because this node now leads different queues.
     pub(in crate::replication) fn look_at_all(&self) {
         self.told.lock().rest = 0;
     }
@@ -201,7 +204,9 @@ impl Hearsay {
         }
     }
 
-    /// What is new of the queues that this node decides in: of some, or of all that there are.
+    /// Returns those of the given statistics that have to be sent, and records them as sent.
+    /// `figures` covers queues that this node leads, and `are_all` says whether it covers all of
+    /// them.
     fn news(
         &self,
         figures: impl Iterator<Item = (QueueId, Figures)>,
@@ -228,7 +233,7 @@ impl Hearsay {
     }
 }
 
-/// Returns a row of `Wire::ExtendedFigures`.
+/// Returns a row of `Wire::ExtendedQueueStats`.
 fn extended(&(queue, figures): &(u64, Figures)) -> (u64, Figures, [u64; 4]) {
     let ResidentCounts {
         messages,
@@ -240,12 +245,13 @@ fn extended(&(queue, figures): &(u64, Figures)) -> (u64, Figures, [u64; 4]) {
 }
 
 impl Replication {
-    /// Something has happened to a queue.
+    /// Records that the statistics of a queue have changed.
     pub(crate) fn note_news(&self, queue: QueueId) {
         self.hearsay.changed.lock().push(queue);
     }
 
-    /// What the node that decides in a queue says of it; `None` when that is this one, or has said nothing.
+    /// Returns the statistics that a queue's leader has reported. Returns `None` if this node leads
+    /// the queue or the current leader has reported nothing.
     pub(crate) fn figures_elsewhere(
         &self,
         queue: &Queue,
@@ -258,7 +264,7 @@ impl Replication {
         (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
     }
 
-    /// Tells the others what has changed, when that is due. Called by the ticker.
+    /// Sends the changed statistics to the other nodes, at most once a second. Called on each tick.
     pub(in crate::replication) fn tend_figures(&self) {
         let now = Instant::now();
         let are_all = {
@@ -278,7 +284,7 @@ impl Replication {
         };
         let figures = queues.into_iter().filter_map(|queue| {
             let figures = queue.while_cold(|state| {
-                // One that is not taken in yet is looked at again.
+                // A queue that has not been loaded yet is scanned again next time.
                 state.has_news = state.is_cold();
                 if state.has_news {
                     self.note_news(queue.id);

@@ -1,8 +1,9 @@
-//! What tenants have open on the other nodes of the cluster, as those said last.
+//! Shares each tenant's number of connections, channels and consumers between nodes. A tenant is a
+//! user or a virtual host.
 //!
-//! A limit of connections, channels or consumers holds for the whole cluster. Each node tells the others
-//! what those with such a limit have on it, at most four times a second and when it has changed: who comes
-//! to two nodes at the same moment may get one too many, as with RabbitMQ.
+//! Limits on these numbers apply to the whole cluster. Each node sends the usage of the tenants
+//! that have such a limit when it has changed, at most four times a second. A tenant that connects
+//! to two nodes at the same moment may therefore exceed its limit by one, as in RabbitMQ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,14 +36,14 @@ impl Open {
     }
 }
 
-/// What the tenants with limits have open on a node. Bounded by the tenants with limits.
+/// The usage on one node of each tenant that has a limit.
 pub(crate) type OpenByTenant = Vec<(Tenant, Open)>;
 
-/// See the module.
+/// The tenant usage that the other nodes have last reported.
 #[derive(Default)]
 pub(crate) struct Elsewhere {
     nodes: RwLock<BTreeMap<NodeId, OpenByTenant>>,
-    /// What this node has told the others.
+    /// This node's usage as it was last sent to the other nodes.
     told: Mutex<OpenByTenant>,
 }
 
@@ -51,7 +52,8 @@ impl Elsewhere {
         self.nodes.write().insert(node, open);
     }
 
-    /// The node cannot be reached: its clients come to others, and must find room there.
+    /// Discards the usage of an unreachable node, so that its clients can reconnect to other nodes
+    /// without exceeding their limits.
     pub(crate) fn forget(&self, node: NodeId) {
         self.nodes.write().remove(&node);
     }
@@ -66,7 +68,8 @@ impl Elsewhere {
         sum
     }
 
-    /// What a user, and all in a vhost, have of a thing on the other nodes.
+    /// Returns the totals of a user and of a virtual host on the other nodes, for the count that
+    /// `thing` selects.
     pub(crate) fn counts(
         &self,
         user: &UserName,
@@ -82,7 +85,7 @@ impl Elsewhere {
         }
     }
 
-    /// Takes what is to be told now; `None` when the others know it.
+    /// Records `now` as sent and returns it, or returns `None` if it is unchanged.
     fn news(&self, now: OpenByTenant) -> Option<OpenByTenant> {
         let mut told = self.told.lock();
         if *told == now {
@@ -92,14 +95,14 @@ impl Elsewhere {
         Some(now)
     }
 
-    /// Another node came up, and knows nothing.
+    /// Makes the next tick send the usage again, for a node that has just connected.
     pub(crate) fn tell_again(&self) {
         self.told.lock().clear();
     }
 }
 
 impl Replication {
-    /// What this node should tell the others about its clients, if that has changed.
+    /// Returns this node's tenant usage if it has changed since it was last sent.
     fn tenants_news(&self) -> Option<OpenByTenant> {
         let counted = self.metadata.read().counted_tenants();
         let mut open: OpenByTenant = counted
@@ -122,7 +125,7 @@ impl Replication {
         if !open.iter().any(|(tenant, _)| is_of(tenant)) {
             return;
         }
-        // By itself: the lock is taken once more for the consumers.
+        // A separate statement, because counting the consumers takes the same lock.
         let channels = session.channels.lock().len() as u64;
         let has = Open {
             connections: 1,
@@ -134,7 +137,8 @@ impl Replication {
         }
     }
 
-    /// Tells the others what tenants with limits have open here, when that is due.
+    /// Sends this node's tenant usage to the other nodes if it has changed, at most once per
+    /// [`SEND_INTERVAL`].
     pub(in crate::replication) fn tell_tenants(&self) {
         let now = Instant::now();
         {
@@ -149,7 +153,7 @@ impl Replication {
         };
         let message = Wire::Open(open);
         for node in self.other_nodes() {
-            // One that is away is told when it is back.
+            // An unreachable node receives the usage when it reconnects.
             if self.links.has(node, Skill::Joining) {
                 self.say(node, &message);
             }
@@ -157,7 +161,7 @@ impl Replication {
     }
 }
 
-/// How often other nodes hear, at most, what tenants with limits have open here.
+/// The minimum time between two updates of this node's tenant usage.
 const TENANTS_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
-//! A change of the metadata is answered once no node can serve without it: a client that hears of a new queue or
-//! binding may publish through any node.
+//! The apply barrier, which delays the acknowledgement of a metadata change until no node can hold
+//! a lease without having applied it. A client that is told of a new queue or binding may then
+//! publish through any node.
 //!
-//! A node serves while it holds a lease (`renew`). So each one has either applied the change and said so, or holds
-//! no lease, which the leader knows, or is waited for until its lease must have ended.
+//! The proposing node waits for each other node until that node reports that it has applied the
+//! change, the leader reports that it holds no lease, or its lease must have expired. The parent
+//! module explains why that is enough.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -16,7 +18,8 @@ use crate::base::wait::until;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
-/// For each other node, the last change of this one that need not wait for it. Bounded by the nodes.
+/// For each other node, the highest log index up to which this node's changes need not wait for it.
+/// Bounded by the number of nodes.
 #[derive(Default)]
 pub(in crate::replication) struct Known {
     nodes: Mutex<HashMap<NodeId, u64>>,
@@ -24,7 +27,8 @@ pub(in crate::replication) struct Known {
 }
 
 impl Replication {
-    /// Waits until no other node serves without this change, which this node asked for.
+    /// Waits until no other node can hold a lease without having applied the change at `index`,
+    /// which this node proposed.
     pub(crate) async fn is_known(&self, index: u64) {
         let all_know = until(&self.known.news, || self.slow_nodes(index).is_empty());
         if timeout(LEASE_OVER, all_know).await.is_err() {
@@ -40,7 +44,8 @@ impl Replication {
 
     fn slow_nodes(&self, index: u64) -> Vec<NodeId> {
         let links = &self.links;
-        // An older leader excuses nobody: who cannot answer would hold up every change.
+        // A leader that runs an older release does not report nodes without a lease. A node that
+        // cannot respond would then delay every change, so it is skipped.
         let are_excused = !self.metadata_leader_lacks(Skill::Excuses);
         let can_answer = |node| links.is_up(node) && links.has(node, Skill::ToldChanges);
         let mut others = self.other_nodes();
@@ -50,8 +55,8 @@ impl Replication {
         others
     }
 
-    /// Tells the nodes that asked for the changes of an entry that it is applied here, and as the leader whom they
-    /// need not wait for.
+    /// Notifies the nodes that proposed the changes of an entry that this node has applied it. The
+    /// leader also tells them which nodes hold no lease and need not be waited for.
     pub(crate) fn tell_applied(&self, askers: BTreeSet<u64>, entry: &CommittedEntry) {
         let index = entry.index;
         let excused = match entry.leading {
@@ -73,7 +78,8 @@ impl Replication {
         }
     }
 
-    /// These nodes do not serve without this change.
+    /// Records that these nodes have applied the change at `index`, or cannot get a lease before
+    /// they do.
     pub(in crate::replication) fn wait_no_more(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,

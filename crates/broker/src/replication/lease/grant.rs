@@ -1,7 +1,8 @@
-//! Leases on the metadata as their leader gives them: it says how far the log is, and remembers to whom.
+//! The leader's side of metadata leases. It responds to each request with the last index of its
+//! log, and records when it granted a lease to each node.
 //!
-//! Whoever has applied so much may serve for [`LEASE`], counted from its question (`renew`). Clocks need not
-//! agree; they must run at about the same rate.
+//! A node that has applied the log up to that index may serve for [`LEASE_DURATION`], counted from
+//! when it sent the request (`renew`).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,21 +14,22 @@ use tokio::time::Instant;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
-/// How long an answer of the leader is good for.
+/// How long a lease is valid, counted from its request.
 pub(super) const LEASE: Duration = Duration::from_millis(900);
-/// When others may be sure that it is not any more.
+/// The time after which other nodes may assume that a lease has expired.
 pub(super) const LEASE_OVER: Duration = Duration::from_secs(1);
 const _: () = assert!(LEASE.as_nanos() < LEASE_OVER.as_nanos());
 
-/// What this node gave in the last term that it led.
+/// The leases that this node granted in the last term in which it led the metadata group.
 #[derive(Default)]
 pub(in crate::replication) struct Leases(Mutex<Option<Given>>);
 
 struct Given {
     term: u64,
-    /// Until then the leader before may have given one to anybody.
+    /// When this record was created. Until then, the previous leader may have granted a lease to
+    /// any node.
     began: Instant,
-    /// Bounded by the nodes.
+    /// When each node was last granted a lease. Bounded by the number of nodes.
     last: HashMap<NodeId, Instant>,
 }
 
@@ -54,14 +56,15 @@ impl Leases {
 }
 
 impl Replication {
-    /// A node asks how far the metadata are; it may be this one.
+    /// Handles a lease request, which may come from this node itself.
     pub(in crate::replication) fn asked_how_far(&self, from: NodeId, asked_ms: u64) {
         let Some(metadata) = self.metadata().filter(|group| group.leads_surely()) else {
             return;
         };
         self.leases
             .give(metadata.status().term, from, Instant::now());
-        // Read afterwards, so that it covers every change for which the node was excused.
+        // Read after the grant is recorded, so that the index covers every change for which the
+        // node was reported to hold no lease.
         let last_index = metadata.status().last_index;
         if from == self.me() {
             return self.heard_how_far(from, asked_ms, last_index);
@@ -75,7 +78,8 @@ impl Replication {
         );
     }
 
-    /// For the leader: the other nodes that will not serve before they have all that is in the log by now.
+    /// Returns the other nodes that hold no lease, and so cannot get one before they have applied
+    /// everything that is in the log now. Only meaningful on the leader.
     pub(super) fn nodes_without_lease(&self) -> Vec<NodeId> {
         let Some(metadata) = self.metadata() else {
             return Vec::new();

@@ -1,9 +1,13 @@
-//! Whether this node knows every change of the metadata that anybody was answered for. While it stood still or was cut
-//! off, queues may have been declared and bound, and rights taken away.
+//! Renews this node's metadata lease, and derives from it whether the node may serve.
 //!
-//! It does while it holds a lease (`grant`), since changes wait for those who may hold one (`barrier`). Without one it
-//! is *catching up*, and what clients ask waits. When that lasts it is *cut off*: it answers by what it knows, and
-//! confirms nothing that a change might have routed otherwise.
+//! While a node was paused or partitioned, queues may have been declared and bound, and permissions
+//! revoked. A node is in one of three states:
+//!
+//! - *Up to date*: it holds a lease (`grant`). It has applied every acknowledged change, because a
+//!   change waits for all nodes that may hold a lease (`barrier`).
+//! - *Catching up*: it holds no lease, and client requests wait.
+//! - *Cut off*: it has failed to get a lease for [`CATCHING_UP_MAX`]. It serves from its local
+//!   copy, but does not confirm publishes that a missed change could have routed differently.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,18 +23,20 @@ use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// How long clients wait for a lease: two elections, and less than they wait for an answer.
+/// How long client requests wait for a lease. That is enough for two elections, and shorter than
+/// the time that clients wait for a reply.
 const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
 
-/// An answer that could not be applied for so long is asked for anew.
+/// If the log has not been applied up to the index of a grant within this time, the grant is
+/// dropped and a new one is requested.
 const ANSWER_KEPT: Duration = Duration::from_secs(20);
 
-/// This node's lease.
+/// This node's metadata lease.
 pub(in crate::replication) struct UpToDate {
-    /// What the times in questions count from.
+    /// The instant that the timestamps in lease requests are relative to.
     began: Instant,
     knowledge: Mutex<Knowledge>,
-    /// Copy of the knowledge's, for the way of a message.
+    /// A copy of `LeaseState::is_cut_off`, so that the publish path needs no lock.
     is_cut_off: AtomicBool,
     news: Notify,
 }
@@ -38,14 +44,15 @@ pub(in crate::replication) struct UpToDate {
 #[derive(Default)]
 struct Knowledge {
     looked_at: Option<Instant>,
-    /// All that was decided by then is known here.
+    /// The start of the latest lease. Every change that was committed by then has been applied
+    /// here.
     as_of: Option<Instant>,
     to_apply: Option<Answer>,
-    /// How long the node has been trying to get a lease.
+    /// How long the node has been trying to get a lease without success.
     in_vain: Duration,
 }
 
-/// The log was that long when its leader was asked.
+/// A grant that takes effect once this node has applied the log up to `last_index`.
 struct Answer {
     asked_at: Instant,
     last_index: u64,
@@ -64,18 +71,19 @@ impl Default for UpToDate {
 }
 
 impl Knowledge {
-    /// The log is applied so far, in this term.
+    /// Updates the state with the current time, applied index and term.
     fn look(&mut self, now: Instant, applied_index: u64, term: u64) {
         if let Some(answer) = self.to_apply.take_if(|own| own.last_index <= applied_index) {
             self.as_of = self.as_of.max(Some(answer.asked_at));
         }
-        // The next leader's log may be shorter.
+        // Drop a grant that is too old or from another term, because the next leader's log may be
+        // shorter.
         self.to_apply
             .take_if(|own| own.term != term || now >= own.asked_at + ANSWER_KEPT);
         let before = self.looked_at.replace(now).unwrap_or(now);
         self.in_vain = match self.is_younger(LEASE, now) {
             true => Duration::ZERO,
-            // A node that stood still has not tried meanwhile.
+            // Cap the step, because a paused process was not trying in the meantime.
             false => self.in_vain + (now - before).min(ASK_EVERY),
         };
     }
@@ -84,7 +92,8 @@ impl Knowledge {
         self.as_of.is_some_and(|as_of| now < as_of + than)
     }
 
-    /// Who cannot apply what it was told asks no more: changes would wait for a lease that is of no use.
+    /// Returns whether a lease request is due. A node that has not caught up with its last grant
+    /// requests no more, because changes would have to wait for a lease that it cannot use.
     fn wants_to_ask(&self, now: Instant) -> bool {
         self.to_apply.is_none() && !self.is_younger(ASK_EVERY, now)
     }
@@ -116,34 +125,36 @@ impl UpToDate {
 }
 
 impl Replication {
-    /// Whether the metadata are led by an older program.
+    /// Returns whether the metadata leader is reachable and runs a release without this capability.
     pub(super) fn metadata_leader_lacks(&self, skill: Skill) -> bool {
         let leader = self.metadata().and_then(|metadata| metadata.leader());
         leader.is_some_and(|leader| self.links.is_up(leader) && !self.links.has(leader, skill))
     }
 
-    /// Whether it knows every change that was answered anywhere.
+    /// Returns whether this node holds a lease, and so has applied every change that any node has
+    /// acknowledged.
     pub(crate) fn is_up_to_date(&self) -> bool {
         !self.is_catching_up() && !self.is_cut_off()
     }
 
-    /// Whether what clients have asked by now must wait for [`Replication::caught_up`].
+    /// Returns whether the client requests received so far must wait for
+    /// [`Replication::wait_for_lease`].
     pub(crate) fn is_catching_up(&self) -> bool {
         let knowledge = self.up_to_date.knowledge.lock();
         !knowledge.is_younger(LEASE, Instant::now()) && !knowledge.is_cut_off()
     }
 
-    /// Returns when the node is up to date or cut off, within [`CATCHING_UP_MAX`].
+    /// Waits until the node is up to date or cut off, which takes at most [`CATCHING_UP_MAX`].
     pub(crate) async fn caught_up(&self) {
         until(&self.up_to_date.news, || !self.is_catching_up()).await;
     }
 
-    /// Whether the node serves although it may have missed changes.
+    /// Returns whether the node serves although it may have missed changes.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.up_to_date.is_cut_off.load(Ordering::Acquire)
     }
 
-    /// Asks how far the metadata are, when that is due. Called by the ticker.
+    /// Updates the lease state, and sends a lease request if one is due. Called on each tick.
     pub(in crate::replication) fn tend_knowledge(&self) {
         let Some(status) = self.metadata().map(|metadata| metadata.status()) else {
             return;
@@ -158,14 +169,15 @@ impl Replication {
         if leader == self.me() {
             self.asked_how_far(leader, asked_ms);
         } else if self.metadata_leader_lacks(Skill::Relays) {
-            // An older leader does not tell; it never did.
+            // A leader that runs an older release grants no leases, so this node serves without
+            // one, as that release did.
             self.heard_how_far(leader, asked_ms, 0);
         } else {
             self.say(leader, &Wire::HowFar { asked_ms });
         }
     }
 
-    /// The leader of the metadata has answered.
+    /// Handles a lease grant from the metadata leader.
     pub(in crate::replication) fn heard_how_far(
         &self,
         from: NodeId,
@@ -178,7 +190,8 @@ impl Replication {
         let own = &self.up_to_date;
         let asked_at = own.began + Duration::from_millis(asked_ms);
         if asked_at > Instant::now() || status.leader != Some(from) {
-            // The question was one of this node's last life, or the answer is of a log that may never come.
+            // Either the request was sent before this node restarted, or the sender is not the
+            // current leader and its log may never be committed.
             return;
         }
         let answer = Answer {

@@ -2,8 +2,8 @@
 //!
 //! Addresses are part of the metadata, but after a start the log is applied only once there is a
 //! leader. Two nodes that joined through a third would then need that one to find each other. The
-//! file is only a hint: the handshake checks who answers, and a start without it works as long as the
-//! configuration names a majority.
+//! file is only a hint: the handshake checks who answers, and a start without it works as long as
+//! the configuration names a majority.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::replication::ClusterMember;
 
 pub(in crate::replication) struct AddressBook {
     path: PathBuf,
-    /// What the file holds. Locked while it is written.
+    /// The contents of the file. The lock is held while the file is written.
     stored: Mutex<BTreeMap<u64, String>>,
 }
 

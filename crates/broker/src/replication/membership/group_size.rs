@@ -1,8 +1,10 @@
-//! Quorum queues that want another number of members than usual (`x-quorum-initial-group-size`).
+//! Chooses groups for quorum queues that ask for a non-default number of members
+//! (`x-quorum-initial-group-size`), and computes the target size of each group.
 //!
-//! Queues share groups, and a group has as many members as the most demanding of its queues wants. The last two groups are
-//! *spare*: kept for such queues, one size each. A third size shares a group, and may get more members than it asked for.
-//! Knows what is wanted; `reconcile` brings it about.
+//! Queues share groups, and a group's target size is the largest size that any of its queues asks
+//! for. The last two groups are *reserved* for queues with a non-default size, one size each. A
+//! queue with a third size shares an ordinary group, and may get more members than it asked for.
+//! `reconcile` adds and removes the members.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,25 +20,27 @@ use crate::replication::Replication;
 
 const ARGUMENT: &str = "x-quorum-initial-group-size";
 const SPARE_GROUPS: u32 = 2;
-/// With fewer groups none is spared.
+/// The minimum number of groups at which some are reserved.
 const SPARED_FROM: u32 = 5;
-/// How long a declaration waits for its group to have its size; a node that it needs may be away.
+/// How long a declaration waits for its group to reach the target size. A node that the group needs
+/// may be down.
 const SHAPING_TIME_MAX: Duration = Duration::from_secs(8);
 const SHAPING_LOOK: Duration = Duration::from_millis(50);
 
-/// What the queues of a group want.
+/// What the queues of a group require of its membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::replication) struct Demand {
-    /// Members; no more than there are nodes.
+    /// The number of members, at most the number of nodes.
     pub(in crate::replication) size: usize,
-    /// Where the oldest was declared. That member is the last to be let go.
+    /// The node on which the group's oldest queue was declared. It is the last member to be
+    /// removed.
     pub(in crate::replication) home: NodeId,
 }
 
-/// By group, from 0; of those that have queues.
+/// The targets of the groups that have queues, by zero-based group index.
 pub(in crate::replication) type Demands = BTreeMap<u32, Demand>;
 
-/// The spare ones among so many groups, from 0.
+/// Returns the zero-based indexes of the reserved groups, given the total number of groups.
 pub(super) fn spare(groups: u32) -> Range<u32> {
     match groups >= SPARED_FROM {
         true => groups - SPARE_GROUPS..groups,
@@ -44,7 +48,8 @@ pub(super) fn spare(groups: u32) -> Range<u32> {
     }
 }
 
-/// The group for a queue of an unusual size: one of that size, else an empty one.
+/// Chooses a reserved group for a queue with a non-default size: one that already has that size, or
+/// else an empty one.
 fn choose(
     size: usize,
     mut spare: impl Iterator<Item = u32> + Clone,
@@ -56,14 +61,16 @@ fn choose(
 }
 
 impl Replication {
-    /// Members for a queue that asks for so many, or says nothing.
+    /// Returns the number of members for a queue that asks for this size, or for the default size
+    /// if `None`.
     pub(super) fn size_for(&self, asked: Option<u32>) -> usize {
         asked
             .map_or(self.options.group_size, |size| size as usize)
             .min(self.nodes.numbers().len())
     }
 
-    /// Costs a pass over the queues, when the metadata have changed.
+    /// Returns the target of each group that has queues. Scans all queues if the metadata has
+    /// changed since the last call.
     pub(in crate::replication) fn demands(&self) -> Demands {
         let metadata = self.metadata.read();
         let mut known = self.demands.lock();
@@ -99,12 +106,13 @@ impl Replication {
         demands
     }
 
-    /// Over how many groups usual queues are spread, and the very group for this one if it is unusual.
+    /// Returns the number of groups that ordinary queues are spread over, and the reserved group
+    /// for this queue if it gets one.
     pub(crate) fn groups_for(&self, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
         let asked = wanted.arguments.get(ARGUMENT).and_then(Value::as_i64);
         let size = self.size_for(asked.and_then(|size| u32::try_from(size).ok()));
         let spare = spare(self.group_count);
-        // A program of the release before would put it into another group.
+        // A node that runs an older release would put the queue into a different group.
         let is_unusual = size != self.size_for(None)
             && self
                 .other_nodes()
@@ -118,7 +126,8 @@ impl Replication {
         (spare.start, group.flatten())
     }
 
-    /// Returns when the group of a queue that was declared with an unusual size has its members, or cannot have them now.
+    /// After a queue was created with a non-default size, waits until its group has reached the
+    /// target size or cannot reach it now.
     pub(crate) async fn shaped(&self, outcome: &Outcome) {
         let Some(record) = outcome.declared_queue() else {
             return;

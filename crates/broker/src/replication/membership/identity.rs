@@ -54,8 +54,8 @@ pub(crate) fn replace_cluster_id(data_dir: &Path, node: u64, id: UniqueId) -> st
 }
 
 impl Replication {
-    /// Whether every node has [`Skill::Routing`]. A node that is down is assumed to have it once the
-    /// cluster has an id, because release 0.1.0 cannot join such a cluster.
+    /// Whether every node has [`Skill::Routing`]. A node that is down is assumed to have it once
+    /// the cluster has an id, because release 0.1.0 cannot join such a cluster.
     pub(crate) fn is_upgraded(&self) -> bool {
         let links = &self.links;
         let has_id = self.identity().cluster_id().is_some();

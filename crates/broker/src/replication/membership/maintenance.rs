@@ -14,7 +14,7 @@ impl Replication {
         };
     }
 
-    /// Tells another node whether this one wants to lead anything.
+    /// Sends this node's maintenance state to another node.
     pub(crate) fn tell_maintenance(&self, to: NodeId) {
         if self.links.has(to, Skill::Leaves) {
             let is_drained = self.maintenance.is_drained();

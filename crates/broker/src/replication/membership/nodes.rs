@@ -1,9 +1,12 @@
-//! Which nodes make up the cluster at the moment, and what follows when that changes: links, members of
-//! the replica groups.
+//! Tracks which nodes form the cluster, and updates the links and the group members when that
+//! changes.
 //!
-//! What was decided is in the metadata (`broker_core::metadata::Roster`); the configuration says with
-//! whom a node begins. A node that is not in yet asks the others until it is. Whoever leads a group
-//! changes its members (`reconcile`).
+//! The configuration lists the nodes that a node starts with. Joins and removals are recorded in
+//! the metadata (`broker_core::metadata::Roster`). A node that has not joined yet keeps announcing
+//! its address to the others, which is a request to join. The leader of each group then adjusts the
+//! group's members (`reconcile`).
+//!
+//! [`run_membership_task`] drives this once a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,25 +20,27 @@ use parking_lot::{Mutex, RwLock};
 use super::reconcile::next_change;
 use crate::replication::{ClusterMember, Replication};
 
-/// How often a node looks whether something is to be done.
+/// How often the membership task runs.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Looks for a node at one address before it is looked for at another.
+/// How many rounds an unreachable node is dialed at one address before its other address is tried.
 const LOOKS_AT_ONE_PLACE: u64 = 2;
 
 /// The nodes of the cluster as this node knows them.
 pub(crate) struct Nodes {
-    /// Copy of what configuration and metadata say together.
+    /// The address of each node, merged from the configuration and the metadata.
     known: RwLock<BTreeMap<NodeId, String>>,
     forgotten: RwLock<BTreeSet<NodeId>>,
     transport: OnceLock<Arc<TcpTransport>>,
 
-    /// Whether nobody is listened to: this node goes on alone, and has not forgotten the others yet.
+    /// Whether all other nodes are rejected. Set while this node has been forced to continue alone
+    /// and has not removed the others from the metadata yet.
     deaf: AtomicBool,
-    /// Whether this node is not in yet: it listens to whoever has the secret, and learns where they are.
+    /// Whether this node has yet to join. Until then it accepts any node that proves the secret,
+    /// and learns addresses from it.
     waiting: AtomicBool,
-    /// Nodes whose wish to join is on its way through the log.
+    /// Nodes whose join has been proposed and has not completed.
     joining: Mutex<BTreeSet<NodeId>>,
-    /// Looks for nodes that may have moved.
+    /// Counts the rounds of dialing nodes that may have moved.
     looks: AtomicU64,
 }
 
@@ -78,7 +83,7 @@ impl Nodes {
         members.collect()
     }
 
-    /// Takes note of where a node is until the metadata say.
+    /// Records and dials a node's address, which is used until the metadata provides one.
     fn learn(&self, node: NodeId, address: &str) {
         self.known.write().insert(node, address.to_owned());
         if let Some(transport) = self.transport.get() {
@@ -97,11 +102,13 @@ impl Nodes {
     }
 }
 
-/// Does what is due about nodes for as long as this one lives, from before it serves.
+/// Runs the periodic membership work. It starts before the node serves clients and ends when the
+/// node is dropped.
 pub(in crate::replication) async fn tend(replication: Weak<Replication>) {
     while let Some(this) = replication.upgrade() {
         this.tend_nodes();
-        // The proposal comes from one node at a time; a node that starts makes its own.
+        // Only the leader proposes an id here, so that there is one proposer at a time. A starting
+        // node makes its own proposal.
         if !this.is_starting() && this.metadata().is_some_and(|group| group.is_leading()) {
             this.agree_on_cluster_id().await;
         }
@@ -110,9 +117,10 @@ pub(in crate::replication) async fn tend(replication: Weak<Replication>) {
     }
 }
 
-/// Says in the metadata that all other nodes are forgotten: what they know is of another history.
+/// Removes all other nodes from the metadata after this node was forced to continue alone. Their
+/// logs belong to a different history.
 pub(in crate::replication) async fn forget_others(weak: Weak<Replication>) {
-    // Who has joined lately is known once the log is applied again.
+    // Nodes that joined recently are known only once the log has been replayed.
     while weak.upgrade().is_some_and(|this| this.is_starting()) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -140,7 +148,7 @@ pub(in crate::replication) async fn forget_others(weak: Weak<Replication>) {
 }
 
 impl Replication {
-    /// Takes over what the metadata says about nodes.
+    /// Updates the node list, the links and the address book from the metadata.
     pub(crate) fn refresh_nodes(&self) {
         self.adopt_cluster_id();
         let metadata = self.metadata.read();
@@ -172,7 +180,8 @@ impl Replication {
         }
         if let Some(transport) = self.nodes.transport.get() {
             for (node, address) in &nodes {
-                // One that has moved may be reached already where nobody could write down yet that it is.
+                // Keep a working link. A node that has moved may be connected at an address that
+                // could not be committed yet.
                 if !self.links.is_up(*node) {
                     transport.reach(*node, address);
                 }
@@ -198,22 +207,24 @@ impl Replication {
         }
     }
 
-    /// Whether the node votes on the metadata, and so belongs to the cluster. After a start the news that it
-    /// joined may be an entry that nobody can commit without it.
+    /// Returns whether a node is a voter of the metadata group, and therefore part of the cluster.
+    /// After a start, the entry that records its join may be impossible to commit without its vote.
     fn votes(&self, node: NodeId) -> bool {
         self.metadata()
             .is_some_and(|group| group.status().members.contains(&node))
     }
 
-    /// Tells the others where this node is: they let it in, or those that are not in learn it.
+    /// Announces this node's address to the others. Members treat that as a request to join, and
+    /// nodes that have not joined learn the address.
     pub(crate) fn introduce(&self) {
         if let Some(own) = self.configured_address(self.me()) {
             self.links.ask_to_join(own);
         }
     }
 
-    /// Looks for nodes that cannot be reached where the metadata says also where the configuration says: when
-    /// all have moved at once, there is no majority that could write it down.
+    /// Dials each unreachable node alternately at its address from the metadata and at its
+    /// configured or last stored address. If all nodes have moved at once, there is no majority
+    /// that could commit the new addresses.
     fn look_for_moved(&self) {
         let Some(transport) = self.nodes.transport.get() else {
             return;
@@ -250,7 +261,8 @@ impl Replication {
         Some(&member.address)
     }
 
-    /// Asks to be let in, or changes the members of groups that this node leads, if that is due.
+    /// Runs one round of membership work: dials unreachable nodes, requests to join if necessary,
+    /// and changes the members of the groups that this node leads.
     fn tend_nodes(&self) {
         self.look_for_moved();
 
@@ -266,7 +278,7 @@ impl Replication {
         self.adopt_cluster_id();
         let waiting = !status.members.contains(&self.me());
         if self.nodes.waiting.swap(waiting, Ordering::AcqRel) && !waiting {
-            // What was learnt meanwhile is for the metadata to say now.
+            // This node has joined, so the metadata replaces the addresses that it learned before.
             self.refresh_nodes();
         }
         let known = self.nodes.address(self.me());
@@ -279,7 +291,7 @@ impl Replication {
         let nodes = self.nodes.numbers();
         if status.leader == Some(self.me()) {
             self.write_down_founders();
-            // Every node is a member of this one.
+            // Every node is a member of the metadata group.
             if let Some(change) = next_change(
                 &status,
                 &nodes,
@@ -302,9 +314,10 @@ impl Replication {
         }
     }
 
-    /// Whether every node runs a program that understands what is written down about this one. A program of
-    /// before would leave it out, and know other nodes than the rest for ever. What was written down once,
-    /// all understood.
+    /// Returns whether every node other than `subject` understands a logged join or removal. A node
+    /// that runs an older release would skip the change, and its node list would differ from the
+    /// others' permanently. If the roster is not empty, all nodes have already understood such a
+    /// change.
     pub(crate) fn all_know_joining(&self, subject: NodeId) -> bool {
         let others = self.nodes.numbers().into_iter();
         let mut others = others.filter(|other| *other != self.me() && *other != subject);
@@ -312,8 +325,8 @@ impl Replication {
             || others.all(|other| self.links.has(other, Skill::Joining))
     }
 
-    /// Those that the configuration names are for the metadata to know as well: nodes that join later
-    /// need not be told of all of them.
+    /// Records the nodes from the configuration in the metadata, so that nodes that join later need
+    /// not be configured with all of them.
     fn write_down_founders(&self) {
         let founders: Vec<(NodeId, String)> = {
             let metadata = self.metadata.read();
@@ -330,10 +343,10 @@ impl Replication {
         }
     }
 
-    /// Another node says where it is, which asks to be let in.
+    /// Handles another node's announcement of its address, which is also its request to join.
     pub(in crate::replication) fn heard_join(&self, from: NodeId, address: &str) {
         let nodes = &self.nodes;
-        // One that was forgotten a moment ago may still have its vote.
+        // A node that was removed a moment ago may still be a voter.
         let is_missed = || {
             nodes.address(from).is_none()
                 && self.votes(from)
@@ -348,7 +361,8 @@ impl Replication {
         }
     }
 
-    /// Has it written down that a node takes part; once at a time.
+    /// Proposes a change that records a node and its address. At most one such proposal per node is
+    /// pending.
     fn let_in(&self, from: NodeId, address: &str) {
         let understood = self.all_know_joining(from);
         if !understood || !self.nodes.joining.lock().insert(from) {

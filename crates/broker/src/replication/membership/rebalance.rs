@@ -1,8 +1,9 @@
-//! Leaders spread over the nodes: after a node came back it leads nothing, and the others do its work.
+//! Spreads the leaders of the queue groups evenly over the nodes. Without this, a node that has
+//! restarted would lead nothing and the others would do its work.
 //!
-//! A node that leads at least two groups more than another member of one of them hands that one over;
-//! one at a time, and only when all has been quiet for a while, because a group that changes hands
-//! stands still for about a second.
+//! A node transfers a group to another member that leads at least two groups fewer. It transfers
+//! one group at a time, and only after the groups have been stable for a while, because a transfer
+//! can pause the group for about a second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,20 +15,21 @@ use tokio::time::Instant;
 use super::group_size;
 use crate::replication::Replication;
 
-/// How often a node looks whether it leads too much, and how long nothing may have changed.
+/// How often a node checks whether it leads too many groups. It acts only if the groups have not
+/// changed for [`STABLE_PERIOD`].
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const QUIET: Duration = Duration::from_secs(20);
 
-/// A replica group in the eyes of a node.
+/// This node's view of one replica group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Led {
     pub(in crate::replication) leader: Option<NodeId>,
-    /// The members that can be reached and are in service.
+    /// The members that are reachable and not in maintenance mode.
     pub(super) online: Vec<NodeId>,
     pub(in crate::replication) members: usize,
 }
 
-/// What was seen last, and when it became so.
+/// The last observed state of the groups, and when it last changed.
 #[derive(Default)]
 pub(in crate::replication) struct Balance(Mutex<Seen>);
 
@@ -38,9 +40,9 @@ struct Seen {
     looked: Option<Instant>,
 }
 
-/// The group that `me` should hand over, by its place, and to whom.
+/// Returns the index of a group that `me` should transfer, and the node to transfer it to.
 fn next_move(me: NodeId, groups: &[Led]) -> Option<(usize, NodeId)> {
-    // While a member is away, or nobody leads, there is nothing to even out.
+    // Do not rebalance while any member is offline or any group has no leader.
     let whole = |group: &Led| group.leader.is_some() && group.online.len() == group.members;
     if !groups.iter().all(whole) {
         return None;
@@ -64,7 +66,8 @@ fn next_move(me: NodeId, groups: &[Led]) -> Option<(usize, NodeId)> {
 }
 
 impl Replication {
-    /// Hands one group over if that is due. Called by the ticker.
+    /// Transfers one group if this node leads too many and the groups are stable. Called on each
+    /// tick.
     pub(crate) fn tend_balance(&self) {
         let now = Instant::now();
         let mut seen = self.balance.0.lock();
@@ -83,7 +86,7 @@ impl Replication {
         }
     }
 
-    /// Evens out the leaders at once, as far as this node leads too much.
+    /// Immediately transfers groups until this node no longer leads too many.
     pub(crate) fn balance_now(&self) {
         let mut groups = self.seen_groups();
         while let Some((place, to)) = self.hand_one_over(&groups) {
@@ -110,7 +113,7 @@ impl Replication {
         }
     }
 
-    /// Without the spare ones, which are empty as a rule.
+    /// Returns the state of all queue groups except the reserved ones, which are usually empty.
     fn seen_groups(&self) -> Vec<Led> {
         let usual = group_size::spare(self.groups().count() as u32).start;
         self.groups()

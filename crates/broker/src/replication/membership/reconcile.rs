@@ -1,4 +1,4 @@
-//! Adds and removes the members of a replica group, one at a time, until it has the size that is wanted.
+//! Adds and removes the members of a replica group, one at a time, until it has its target size.
 
 use broker_core::metadata::NodeId as CoreNodeId;
 use cluster::{GroupStatus, MemberChange, NodeId, ReplicaGroup};
@@ -6,7 +6,9 @@ use cluster::{GroupStatus, MemberChange, NodeId, ReplicaGroup};
 use super::group_size::spare;
 use crate::replication::Replication;
 
-/// What the leader of a group should do about its members next.
+/// Returns the next membership change for a group. Members that have left the cluster are removed
+/// first. Then the eligible node with the lowest load is added, if the group is smaller than
+/// `size`.
 pub(super) fn next_change(
     status: &GroupStatus,
     nodes: &[NodeId],
@@ -29,7 +31,8 @@ pub(super) fn next_change(
 }
 
 impl Replication {
-    /// What is due about the members of a replica group.
+    /// Returns the next membership change for a queue group. This includes shrinking a reserved
+    /// group that has more members than its queues ask for.
     pub(super) fn next_change_of(&self, number: u32) -> Option<MemberChange> {
         let status = self.group(number)?.status();
         let demand = self.demands().get(&(number - 1)).copied();
@@ -64,7 +67,8 @@ impl Replication {
         })
     }
 
-    /// A leader that has to go hands over first; the next one does the rest.
+    /// Starts a membership change. A leader that is to be removed only transfers its leadership,
+    /// and the next leader removes it.
     pub(super) fn change<C>(&self, what: &str, group: &dyn ReplicaGroup<C>, change: MemberChange) {
         if change == MemberChange::Remove(self.me()) {
             self.give_up(group);
@@ -101,7 +105,7 @@ mod tests {
 
     fn change(members: &[u64], nodes: &[u64], size: usize) -> Option<MemberChange> {
         let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
-        // Node 5 is away, node 2 has more to do than the others.
+        // Node 5 is down, and node 2 has a higher load than the others.
         let load = |node: NodeId| usize::from(node.0 == 2);
         next_change(&led(members), &nodes, size, |node| node.0 != 5, load)
     }

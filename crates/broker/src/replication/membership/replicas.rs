@@ -1,4 +1,4 @@
-//! Asks the members of a replica group for the state of their copy of a queue.
+//! Queries the members of a replica group for the status of their replica of a queue.
 
 use cluster::NodeId;
 
@@ -6,22 +6,23 @@ use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::{Answer, Call, Wire};
 
-/// What a member says about its copy of a queue.
+/// The status of one member's replica of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyView {
-    /// The term that it knows.
+    /// The member's current Raft term.
     pub term: u64,
-    /// The last entry of its log.
+    /// The index of the last entry in its log.
     pub last_index: u64,
-    /// The last entry that it knows to be committed. Release 0.1.0 reports its applied index instead.
+    /// The index of the last entry that it knows to be committed. Release 0.1.0 reports its applied
+    /// index instead.
     pub commit_index: u64,
-    /// The last entry that it has applied.
+    /// The index of the last entry that it has applied.
     pub applied_index: u64,
-    /// The last entry whose effects are in its saved state.
+    /// The index of the last entry that its checkpoint of the queue covers.
     pub saved_index: u64,
-    /// Messages that it holds of the queue.
+    /// The number of messages in its replica.
     pub messages: u64,
-    /// Whether it takes part in elections.
+    /// Whether it votes in elections.
     pub votes: bool,
 }
 
@@ -44,9 +45,9 @@ impl Replication {
         })
     }
 
-    /// Asks another node to even out the leaders.
+    /// Asks another node to rebalance the groups that it leads.
     pub(crate) fn ask_to_rebalance(&self, node: NodeId) {
-        // One that is away leads nothing.
+        // A failed send can be ignored, because a node that is down leads nothing.
         let _ = self.say(node, &Wire::Rebalance);
     }
 

@@ -7,14 +7,14 @@ use tokio::time::Instant;
 
 use crate::replication::Replication;
 
-/// How long a node that stops waits for others to lead what it led.
+/// How long a stopping node waits for other nodes to take over its groups.
 const HAND_OVER_MS_MAX: u64 = 8_000;
 
 const HAND_OVER_LOOK: Duration = Duration::from_millis(50);
 
 impl Replication {
-    /// Hands the groups that this node leads to other members, as far as they are there, and waits
-    /// until they lead. Bounded by [`HAND_OVER_MS_MAX`].
+    /// Transfers each group that this node leads to an available member, and waits until this node
+    /// no longer leads them, for at most [`TRANSFER_MS_MAX`].
     pub(crate) async fn hand_over(&self) {
         let begun = self.give_up_leading();
         let end = Instant::now() + Duration::from_millis(HAND_OVER_MS_MAX);
@@ -23,7 +23,8 @@ impl Replication {
         }
     }
 
-    /// Begins to hand over what this node leads; answers how many groups that is.
+    /// Starts a leadership transfer for each group that this node leads. Returns how many were
+    /// started.
     pub(in crate::replication) fn give_up_leading(&self) -> usize {
         let mut begun = 0;
         for group in self.groups() {
@@ -35,12 +36,13 @@ impl Replication {
         begun
     }
 
-    /// Whether another node can be reached and may lead.
+    /// Returns whether another node is reachable and not in maintenance mode.
     pub(super) fn serves(&self, node: NodeId) -> bool {
         self.links.is_up(node) && !self.drained.lock().contains(&node)
     }
 
-    /// How many groups this node leads that have other members.
+    /// Returns how many groups this node leads, not counting queue groups that have no other
+    /// member.
     fn led(&self) -> usize {
         let groups = self
             .groups()

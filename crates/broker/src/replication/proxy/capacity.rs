@@ -14,7 +14,8 @@ use crate::replication::protocol::Wire;
 use crate::replication::rpc::Place;
 
 impl Replication {
-    /// The other node that shares out the queue's capacity, if there is one and it can be asked.
+    /// Returns the other node that distributes the queue's free capacity, if it is reachable and
+    /// supports that.
     pub(crate) fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {
         let links = &self.links;
         let Place::At(leader) = self.place(queue) else {
@@ -37,7 +38,7 @@ impl Replication {
         self.say(NodeId(to), &message);
     }
 
-    /// Sends grants, given with their nodes, in one message for each node.
+    /// Sends grants, each paired with the id of its node, in one message per node.
     pub(crate) fn spread_grants(&self, queue: &Queue, grants: Vec<(u64, Grant)>) {
         let mut by_node: BTreeMap<u64, Vec<Grant>> = BTreeMap::new();
         for (node, grant) in grants {
@@ -48,7 +49,8 @@ impl Replication {
         }
     }
 
-    /// Another node reports its channels that a queue of this node blocks.
+    /// Handles another node's report of its channels that are blocked by a queue that this node
+    /// leads.
     pub(in crate::replication) fn on_blocked_channels(
         &self,
         queue: &Arc<Queue>,
@@ -61,7 +63,7 @@ impl Replication {
         self.release_parked(queue);
     }
 
-    /// The leader of a queue grants capacity to channels of this node.
+    /// Handles the capacity that a queue's leader has granted to channels of this node.
     pub(in crate::replication) fn on_grants(
         &self,
         queue: &Arc<Queue>,

@@ -1,7 +1,8 @@
-//! Consumers of this node at queues that another node decides in.
+//! This node's consumers on queues that another node leads or may come to lead.
 //!
-//! A consumer is *attached* to whoever leads its queue. When the leader changes, or the link to it
-//! breaks, the consumer is attached again with what it has in hand, so that its acks stay valid.
+//! A consumer is *attached* to the leader of its queue, and its [`Attachment`] records which node
+//! that is. When the leader changes or the link to it breaks, the consumer is attached again
+//! together with its unacknowledged deliveries, so that its acks stay valid (`reattach`).
 
 mod reattach;
 
@@ -25,31 +26,33 @@ use crate::replication::protocol::{Attach, Call, Wire, WireCause, WireMessage};
 use crate::replication::rpc::{CallError, Place};
 use crate::stats::traffic::QueueTraffic;
 
-/// With so much in its outbox, all consumers of a connection are stopped before each has sent its own slice.
+/// When a connection's outbox holds this many bytes, all of its remote consumers are paused at
+/// once, instead of each after its own next deliveries.
 const FLOODED_BYTES: usize = 8 * OUTBOX_MARK;
 
-/// A consumer of this node at a queue that may be led elsewhere.
+/// A consumer of this node on a queue that another node may lead.
 pub(crate) struct Attachment {
     pub(crate) holder: Arc<Holder>,
     pub(crate) queue: Arc<Queue>,
     consumer: Consumer,
-    /// As it was started, for listings.
+    /// The arguments of `basic.consume`, for consumer listings.
     arguments: Option<Box<Table>>,
-    /// Reasons for its silence at the moment.
+    /// The reasons for which the consumer is currently paused.
     paused: Pause,
-    /// Who has it, if anybody.
+    /// The node that the consumer is attached to, if any.
     at: Option<NodeId>,
-    /// Its attachment is under way.
+    /// Whether an attach is in progress.
     moving: bool,
-    /// Who let go of what was attached there, while this attachment was under way.
+    /// A node that dropped its consumers while the attach was in progress. An attach that ends at
+    /// that node is void.
     void_at: Option<NodeId>,
-    /// Whether anybody ever had it.
+    /// Whether the consumer has ever been attached.
     has_arrived: bool,
-    /// Since when nobody has it.
+    /// Since when the consumer has not been attached to any node.
     adrift_since: Option<Instant>,
 }
 
-/// A consumer of this node, for listings.
+/// A consumer of this node, as shown in listings.
 pub(crate) struct AttachedConsumer {
     pub(crate) queue: QueueId,
     pub(crate) consumer: Consumer,
@@ -67,7 +70,8 @@ impl Attachment {
         }
     }
 
-    /// The attachment has come to an end: this node has it, unless it has let go meanwhile.
+    /// Ends an attach. The consumer is now attached to `at`, unless that node has dropped its
+    /// consumers in the meantime.
     fn arrive(&mut self, at: Option<NodeId>) {
         let void_at = self.void_at.take();
         self.at = at.filter(|_| at != void_at);
@@ -78,19 +82,21 @@ impl Attachment {
         }
     }
 
-    /// Whether a delivery of this node counts. One that was on its way when the consumer moved was not in hand
-    /// then: whoever leads now gives it again, at its place in the order. But one that needs no ack was settled when it
-    /// left, and comes only once.
+    /// Returns whether a delivery from `node` is accepted.
+    ///
+    /// A delivery that was in flight when the consumer moved was not reported as unacknowledged. It
+    /// is ignored, because the current leader delivers it again in its original order. A no-ack
+    /// delivery is always accepted, because it was settled when it was sent and arrives only once.
     fn takes_from(&self, node: NodeId) -> bool {
         self.consumer.no_ack || self.is_at(node) || !self.has_arrived
     }
 
-    /// Whether this node has it, and no other is asked to.
+    /// Returns whether the consumer is attached to `node` and no other attach is in progress.
     pub(in crate::replication) fn is_at(&self, node: NodeId) -> bool {
         self.at == Some(node) && !self.moving
     }
 
-    /// What was attached to this node is void.
+    /// Invalidates an existing or in-progress attachment to `node`.
     fn unsettle(&mut self, node: NodeId) {
         if self.at == Some(node) {
             self.at = None;
@@ -103,7 +109,7 @@ impl Attachment {
 }
 
 impl Replication {
-    /// Adds a consumer to a queue, wherever it is led.
+    /// Adds a consumer to a queue, whichever node leads it.
     pub(crate) async fn attach(
         &self,
         queue: &Arc<Queue>,
@@ -124,7 +130,7 @@ impl Replication {
             has_arrived: false,
             adrift_since: None,
         };
-        // Known before the first delivery can arrive.
+        // Register the attachment before its first delivery can arrive.
         self.attachments.insert(id, attachment);
         let attached = match self.is_away(queue) {
             true => self.attach_away(queue, holder, &consumer, Vec::new()).await,
@@ -152,7 +158,7 @@ impl Replication {
         }
     }
 
-    /// Keeps a consumer's arguments for listings.
+    /// Stores a consumer's arguments for listings.
     pub(crate) fn note_arguments(&self, queue: &Queue, consumer: ConsumerId, arguments: Table) {
         match self.attachments.get_mut(&consumer) {
             Some(mut attachment) => attachment.arguments = Some(Box::new(arguments)),
@@ -160,13 +166,14 @@ impl Replication {
         }
     }
 
-    /// The consumers of this node by number.
+    /// Returns this node's attached consumers by id.
     pub(crate) fn attached(&self) -> BTreeMap<u64, AttachedConsumer> {
         let attachments = self.attachments.iter();
         attachments.map(|own| (own.key().0, own.info())).collect()
     }
 
-    /// Answers who has the consumer; `None` when this node leads the queue.
+    /// Attaches a consumer to the queue's leader and returns that node. Returns `None`, without
+    /// attaching, if this node leads the queue.
     async fn attach_away(
         &self,
         queue: &Queue,
@@ -185,7 +192,8 @@ impl Replication {
         Ok(answered.map(|(node, _)| node))
     }
 
-    /// Whether the consumer is one of this node's, wherever its queue is led.
+    /// Returns whether this node has an attachment for the consumer, whichever node leads its
+    /// queue.
     pub(crate) fn has_attachment(&self, consumer: ConsumerId) -> bool {
         self.attachments.get(&consumer).is_some()
     }
@@ -198,7 +206,9 @@ impl Replication {
         }
     }
 
-    /// A consumer is about to be cancelled. What another node has sent for it has left its queue, and must arrive first.
+    /// Pauses a consumer that is about to be cancelled, and waits for a round trip to its leader.
+    /// Deliveries that the leader has already sent have left the queue and must arrive before the
+    /// cancel.
     pub(crate) async fn await_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
         let mut sender = None;
         self.change_attachment(consumer, |_, away| sender = away);
@@ -222,7 +232,8 @@ impl Replication {
         });
     }
 
-    /// Silences the consumers of a connection at queues of other nodes; answers those that were not silent yet.
+    /// Pauses a connection's consumers on queues that other nodes lead, because its outbox is full.
+    /// Returns those that were not yet paused for that reason.
     pub(crate) fn silence_away(&self, connection: ConnectionId) -> Vec<(Arc<Queue>, ConsumerId)> {
         let attachments = &self.attachments;
         let consumers = attachments.of_connection(connection).into_iter();
@@ -271,8 +282,9 @@ impl Replication {
         );
     }
 
-    /// `change` is given the other node that has the attachment, and tells it under the lock: a pause and a resume
-    /// must not pass each other.
+    /// Calls `change` with the attachment and, if it is attached to another node, that node.
+    /// `change` must send its message under this lock, so that a pause and a resume cannot overtake
+    /// each other.
     fn change_attachment(
         &self,
         consumer: ConsumerId,
@@ -284,7 +296,8 @@ impl Replication {
         }
     }
 
-    /// Notes a reason for silence of a consumer whose queue is led here.
+    /// Records that a consumer on a locally led queue was paused or resumed, so that the state
+    /// survives a leader change.
     pub(crate) fn note_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
         self.change_attachment(consumer, |attachment, _| match paused {
             true => attachment.paused |= why,
@@ -295,7 +308,7 @@ impl Replication {
     pub(crate) fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause) {
         let leaders = match self.place(queue) {
             Place::At(node) => vec![node],
-            // It may only be this node that does not know who leads.
+            // There may be a leader that this node does not know of, so notify all nodes.
             Place::Nowhere | Place::Here => self.other_nodes(),
         };
         for node in leaders {
@@ -310,7 +323,8 @@ impl Replication {
         }
     }
 
-    /// A channel ends. What it has settled must not go back with the rest.
+    /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
+    /// the leader, so that those messages are not requeued with the channel's other deliveries.
     pub(crate) fn forget_channel(&self, queue: &Queue, holder: HolderId) {
         for consumer in self.attachments.at_queue(queue.id, holder..=holder) {
             self.attachments.remove(consumer);
@@ -327,7 +341,7 @@ impl Replication {
         }
     }
 
-    /// A delivery for a consumer of this node.
+    /// Handles a delivery from another node for a consumer of this node.
     pub(in crate::replication) fn delivered(
         &self,
         from: NodeId,
@@ -346,7 +360,8 @@ impl Replication {
             return;
         };
         let mut deliveries = holder.deliveries.lock();
-        // Looked at under the lock under which a consumer that moves is asked what it has in hand.
+        // Check under the deliveries lock, which a reattach also takes to collect the consumer's
+        // unacknowledged deliveries.
         let own = self.attachments.get(&consumer);
         let is_paused = own
             .as_ref()
@@ -390,7 +405,7 @@ impl Replication {
         }
     }
 
-    /// A delivery from another node has left so many bytes waiting in a full outbox.
+    /// Pauses remote consumers after a delivery from another node has filled the outbox to `bytes`.
     fn lacks_room(
         &self,
         session: &SessionShared,
@@ -404,18 +419,19 @@ impl Replication {
                 session.wait_for_room(queue.id, consumer);
             }
         }
-        // It may have drained meanwhile.
+        // The outbox may have drained in the meantime.
         self.resume_waiting(session);
     }
 
-    /// The queue has ended a consumer of this node.
+    /// Removes a consumer that its queue has cancelled, and notifies the client.
     pub(in crate::replication) fn cancelled(&self, consumer: ConsumerId) {
         if let Some(own) = self.attachments.remove(consumer) {
             own.holder.consumer_cancelled(&own.consumer.tag);
         }
     }
 
-    /// The queue is deleted. Its leader says so as well, if it lives and has the consumers.
+    /// Cancels this node's consumers of a deleted queue. The leader also cancels them, but only if
+    /// it is alive and they are attached to it.
     pub(crate) fn cancel_attached(&self, queue: QueueId) {
         let attachments = &self.attachments;
         for consumer in attachments.at_queue(queue, HolderId(0)..=HolderId(u64::MAX)) {

@@ -10,13 +10,13 @@ use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireMessage};
 
 impl Replication {
-    /// Hands a direct reply to the node of its requester. Nobody is told about one that is lost.
+    /// Forwards a direct reply to the node of its requester. A lost reply is not reported.
     pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
         let takes_name = self.links.has(to, Skill::Routing);
         let owner = Bytes::copy_from_slice(reply.body);
         let message = WireMessage::of(&MessageView {
             exchange: reply.exchange,
-            // An earlier release finds the requester by the key.
+            // An older release finds the requester by the routing key.
             routing_key: match takes_name {
                 true => reply.routing_key,
                 false => RoutingKey::new(name.as_bytes()),

@@ -1,4 +1,8 @@
-//! Publishes to queues that live on one other node: classic queues have no group to go through.
+//! Publishes to classic queues on another node.
+//!
+//! Such queues have no replica group that could forward a batch. [`RemoteGroup`] takes its place:
+//! it sends each batch to the queues' home node, which responds with the positions of the rejected
+//! messages. If the link breaks, all pending batches are rejected.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -22,7 +26,8 @@ use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
-/// Batches for the queues of one other node. There is no log here: the other node has one.
+/// A stand-in for a replica group that forwards batches to the classic queues of one other node. It
+/// has no log of its own, because the other node logs the messages.
 pub(crate) struct AwayLane {
     replication: Weak<Replication>,
     to: NodeId,
@@ -30,7 +35,7 @@ pub(crate) struct AwayLane {
     observer: RwLock<Option<Weak<dyn AppliedObserver>>>,
 }
 
-/// Batches that other nodes have and that they have not answered.
+/// The batches that were sent to other nodes and wait for a response.
 #[derive(Default)]
 pub(in crate::replication) struct Published {
     numbers: CallNumbers,
@@ -78,7 +83,8 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
             logged,
         } = batch;
         let mut waiting = published.waiting.lock();
-        // Under the lock, so that the answer finds the batch.
+        // Send under the lock, so that the response cannot be handled before the batch is
+        // registered.
         let message = Wire::Publish {
             number,
             batch: payload.clone(),
@@ -140,14 +146,14 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
     }
 }
 
-/// Messages of one batch from another node, until the last verdict is in.
+/// Collects the outcomes of a batch from another node, and responds after the last one.
 pub(crate) struct AwayReceipt {
     replication: Weak<Replication>,
     from: NodeId,
     number: u64,
     open: AtomicU32,
     refused: Mutex<Vec<u32>>,
-    /// Queues that hold publishers, which the other node must know.
+    /// The target queues that have a capacity. Their depths are sent along with the response.
     limited: Mutex<Vec<Arc<Queue>>>,
 }
 
@@ -186,9 +192,9 @@ impl AwayReceipt {
 }
 
 impl Replication {
-    /// Another node publishes to queues that live here.
+    /// Handles a batch that another node publishes to classic queues on this node.
     pub(in crate::replication) fn publish_for(&self, from: NodeId, number: u64, batch: &[u8]) {
-        // One is open until all are on their way.
+        // The count starts at one, which is released when all messages have been submitted.
         let receipt = Arc::new(AwayReceipt {
             replication: self.weak_self.clone(),
             from,
@@ -211,7 +217,8 @@ impl Replication {
             };
             let bytes = batch.get(blob_at as usize..(blob_at + blob_len) as usize);
             if let Some(blob) = bytes.and_then(Blob::parse) {
-                // Else it would count as taken by a queue that was deleted.
+                // Reject a message for a queue that may not be declared here yet. It would
+                // otherwise be confirmed, like a message for a deleted queue.
                 if self.is_starting() || targets.iter().any(|queue| !self.knows_of(QueueId(queue)))
                 {
                     receipt.refused.lock().push(place);
@@ -250,7 +257,7 @@ impl Replication {
         receipt.landed();
     }
 
-    /// Another node says what became of a batch.
+    /// Handles another node's response to a forwarded batch.
     pub(in crate::replication) fn away_published(&self, number: u64, refused: &[u32]) {
         let sent = self.published.waiting.lock().remove(&number);
         let Some(sent) = sent else { return };
@@ -265,7 +272,7 @@ impl Replication {
         sent.lane.ended();
     }
 
-    /// Nobody will say what became of the batches at this node: their publishers are told no.
+    /// Rejects all pending batches that were sent to `node`, because no response will arrive.
     pub(in crate::replication) fn give_up_published(&self, node: NodeId) {
         let lost: Vec<Sent> = {
             let mut waiting = self.published.waiting.lock();

@@ -1,8 +1,8 @@
-//! Forwards to a queue's leader what a client asks of the queue beside publishing and consuming:
-//! declaring it again, purging it, deleting it on a condition, `basic.get`, and a word on a delivery.
-//! It also handles the leader's notice that deliveries were late.
+//! Forwards queue operations other than publishing and consuming to the queue's leader: a repeated
+//! declaration, a purge, a conditional delete, `basic.get`, and extending the timeout of a delivery
+//! or giving a reason for its settlement.
 //!
-//! Knows where a queue is led; not what follows there.
+//! It also handles the leader's notification that deliveries have timed out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +22,11 @@ use crate::replication::Replication;
 use crate::replication::protocol::{Answer, Call, Wire};
 use crate::replication::rpc::{CallError, Place, leaderless};
 
-/// Ready messages and consumers.
+/// The numbers of ready messages and of consumers.
 type Counts = (u64, u64);
 
-/// Does what the call says in a queue that is led here. `None` when the queue is about to go.
+/// Runs a call that returns counts on a queue that this node leads. Returns `None` if the queue is
+/// about to be deleted.
 pub(in crate::replication) fn count(queue: &Queue, call: &Call) -> Option<Counts> {
     match call {
         Call::EndIf { unused, empty } => Some(queue.end_if(*unused, *empty)),
@@ -35,7 +36,7 @@ pub(in crate::replication) fn count(queue: &Queue, call: &Call) -> Option<Counts
 }
 
 impl Replication {
-    /// As `count`, wherever the queue is led: what a follower knows may be old.
+    /// Runs `local_counts` on the queue's leader, because a follower's counts may be stale.
     async fn counts(&self, queue: &Queue, call: Call) -> Result<Option<Counts>, Refusal> {
         match self.ask_place(queue, call.clone()).await {
             Ok(None) => Ok(count(queue, &call)),
@@ -45,14 +46,14 @@ impl Replication {
         }
     }
 
-    /// Tells the queue's leader that a client has declared it. Returns its counts, or `None` if it is
-    /// about to be deleted.
+    /// Tells the queue's leader that a client has declared it. Returns its counts, or `None` if it
+    /// is about to be deleted.
     pub(crate) async fn note_declared(&self, queue: &Queue) -> Result<Option<Counts>, Refusal> {
         self.counts(queue, Call::Declared).await
     }
 
-    /// Returns the counts by which a queue is deleted, or `None` if it is gone. If there are conditions
-    /// and they hold, the leader accepts no more consumers.
+    /// Returns the counts that decide whether a queue may be deleted, or `None` if it is gone. If
+    /// there are conditions and they hold, the leader accepts no more consumers.
     pub(crate) async fn prepare_deletion(
         &self,
         queue: &Queue,
@@ -63,7 +64,7 @@ impl Replication {
             return self.counts(queue, Call::EndIf { unused, empty }).await;
         }
         let counts = match self.place(queue) {
-            // A queue whose node is dead can be deleted all the same.
+            // A queue can be deleted even if its node is down.
             Place::At(node) if self.is_gone(node) => None,
             Place::Nowhere => None,
             Place::Here | Place::At(_) => {
@@ -78,10 +79,10 @@ impl Replication {
         self.say_to_leader(queue, &Wire::Stay { queue: queue.id.0 });
     }
 
-    /// Asks the queue's leader to push the deadline of a delivery back.
+    /// Asks the queue's leader to restart the acknowledgement timeout of a delivery.
     pub(crate) fn extend_away(&self, queue: &Queue, holder: HolderId, entry: EntryId) {
         let (holder, entry) = (holder.0, entry.0);
-        // If nobody hears it, the timeout begins anew with the next leader.
+        // If the message is lost, the timeout restarts under the next leader anyway.
         self.say_to_leader(
             queue,
             &Wire::Extend {
@@ -92,7 +93,8 @@ impl Replication {
         );
     }
 
-    /// Sends an application's reason for a delivery to the queue's leader. Returns whether it was sent.
+    /// Sends an application's reason for a delivery to the queue's leader. Returns whether it was
+    /// sent.
     pub(crate) fn note_reason_away(
         &self,
         queue: &Queue,
@@ -116,7 +118,7 @@ impl Replication {
         matches!(self.place(queue), Place::At(node) if self.runs_errands(node) && self.say(node, errand))
     }
 
-    /// A channel of this node kept a delivery of another node's queue for too long.
+    /// Closes a channel that did not acknowledge a delivery from a remote queue in time.
     pub(in crate::replication) fn close_late(&self, holder: HolderId, timeout_ms: u64) {
         if let Some(holder) = self.find_holder(holder) {
             let number = holder.number;
@@ -131,7 +133,7 @@ impl Replication {
         }
     }
 
-    /// The same where the channel stays.
+    /// Removes timed-out deliveries from a channel that stays open. The leader has requeued them.
     pub(in crate::replication) fn withdrawn(
         &self,
         queue: QueueId,
@@ -155,7 +157,7 @@ impl Replication {
         })
     }
 
-    /// Purges a queue, wherever it is led.
+    /// Purges a queue, whichever node leads it.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
         loop {
             match self.ask_place(queue, Call::Purge).await {
@@ -165,14 +167,15 @@ impl Replication {
                 Ok(None) => {}
             }
             let messages = self.purge_here(queue);
-            // Else it may have stopped halfway, and the next leader does the rest.
+            // If this node has stepped down, the purge may be incomplete, and the next leader
+            // finishes it.
             if !self.is_away(queue) {
                 return self.commit_ends(queue).await.map(|()| messages);
             }
         }
     }
 
-    /// Returns when a majority knows of all that has left the queue so far.
+    /// Waits until all removals from the queue so far are committed.
     async fn commit_ends(&self, queue: &Queue) -> Result<(), Refusal> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
         if let Some(group) = queue.lane.group()
@@ -188,8 +191,8 @@ impl Replication {
         Ok(())
     }
 
-    /// Takes a message from a queue that is led elsewhere. The outer `None` says that it is led
-    /// here.
+    /// Runs `basic.get` on the queue's leader. Returns `None` if this node leads the queue, and
+    /// `Some(None)` if the queue is empty.
     pub(crate) async fn get_away(
         &self,
         queue: &Queue,
@@ -216,7 +219,7 @@ impl Replication {
     }
 }
 
-/// A message that another node's queue gave to `basic.get`.
+/// A message that `basic.get` fetched from a queue on another node.
 pub(crate) struct RemoteGot {
     pub(crate) entry: EntryId,
     pub(crate) redelivered: bool,

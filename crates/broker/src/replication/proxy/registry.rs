@@ -1,7 +1,8 @@
-//! All attachments of a node, found by consumer, by queue and channel, and by connection: an ack or a close must not
-//! cost a look at thousands of other consumers.
+//! All attachments of this node, indexed by consumer, by queue and channel, and by connection, so
+//! that an ack or a close does not scan thousands of other consumers.
 //!
-//! Knows whose an attachment is; not where it is attached. What an index names may be coming or going, and not be found.
+//! The indexes are not updated atomically. An id from an index may belong to an attachment that is
+//! being added or removed, so looking it up can fail.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -75,7 +76,7 @@ impl Attachments {
         self.by_consumer.iter_mut()
     }
 
-    /// The consumers that these channels have at a queue.
+    /// Returns the consumers that the channels in this id range have on a queue.
     pub(super) fn at_queue(&self, queue: QueueId, holders: RangeInclusive<HolderId>) -> Consumers {
         let keys = (queue, *holders.start(), FIRST)..=(queue, *holders.end(), LAST);
         let index = self.by_queue.read();

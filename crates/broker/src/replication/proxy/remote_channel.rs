@@ -1,7 +1,8 @@
-//! The channels of other nodes, as the queues that this node leads see them.
+//! The leader's representation of channels on other nodes.
 //!
-//! Such a channel is a guest here: a holder whose outbox leads to its node. Deliveries carry the entry's
-//! number in place of a delivery tag, which the channel's own node gives.
+//! A *remote channel* has the same state as a local one, but its outbox writes to the link to the
+//! channel's node. Its deliveries carry the message id in place of a delivery tag, which the
+//! channel's own node assigns.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
@@ -23,13 +24,13 @@ use crate::queue::{After, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireMessage};
 
-/// Guests by the number of their channel.
+/// The remote channels by channel id, each with its node.
 #[derive(Default)]
 pub(in crate::replication) struct Guests {
     pub(in crate::replication) holders: DashMap<HolderId, (NodeId, Arc<Holder>)>,
 }
 
-/// The way from a queue to a channel of another node.
+/// An outbox that sends a queue's deliveries and cancellations to a channel on another node.
 struct GuestOutbox {
     replication: Weak<Replication>,
     to: NodeId,
@@ -57,7 +58,7 @@ impl Outbox for GuestOutbox {
                     .parse()
                     .ok()
                     .map(|consumer| Wire::Cancelled { consumer }),
-                // Publishes of guests are answered on their own node.
+                // The publishes of a remote channel are confirmed and returned by its own node.
                 Outgoing::Ack { .. }
                 | Outgoing::Nack { .. }
                 | Outgoing::Return { .. }
@@ -108,7 +109,7 @@ impl Guests {
                 tls: None,
             };
             let id = ConnectionId(holder.0);
-            // The node that has the client's socket pulls its levers.
+            // Flow-control signals are sent by the node that has the client's socket.
             let client = ClientFlow::default();
             let memory = replication.flow.memory.connection();
             let opened = clock::now().0;
@@ -122,14 +123,14 @@ impl Guests {
         self.holders.entry(holder).or_insert_with(make).1.clone()
     }
 
-    /// Guests whose link had no room, and has now.
+    /// Resumes the consumers that were paused for a full link, if that link has drained.
     pub(in crate::replication) fn resume(&self, replication: &Replication) {
         let mut guests: Vec<_> = self
             .holders
             .iter()
             .map(|guest| guest.value().clone())
             .collect();
-        // The first may take all the room.
+        // Shuffle for fairness, because the first channel may fill the link again.
         guests.shuffle(&mut rand::rng());
         for (at, guest) in guests {
             if replication.links.waiting_bytes(at) <= OUTBOX_MARK / 2 {
@@ -149,7 +150,7 @@ impl Replication {
         self.inward.of(self, from, HolderId(holder), channel)
     }
 
-    /// Its node lets a consumer go on: it does when the link has room.
+    /// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.
     pub(in crate::replication) fn resume_guest(
         &self,
         queue: &Arc<Queue>,
@@ -180,13 +181,14 @@ impl Replication {
         let mut after = After::default();
         self.detach_from(queue, holder, cause, &mut after);
         self.carry_out(queue, after);
-        // No other queue has it.
+        // Drop the remote channel if no other queue refers to it.
         let guests = &self.inward.holders;
         guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
     }
 
-    /// If it was a guest that kept deliveries for too long, its own node takes them back or closes its channel. To be called
-    /// before they are delivered again.
+    /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them
+    /// or closes the channel. Does nothing for a local channel. Call before the messages are
+    /// delivered again.
     pub(crate) fn tell_late(&self, queue: QueueId, late: &TimedOut) {
         let Some(at) = self.inward.holders.get(&late.holder).map(|guest| guest.0) else {
             return;

@@ -1,4 +1,5 @@
-//! Answers the calls that other nodes make for their clients, at the queues that this node leads.
+//! Serves the calls that other nodes make on behalf of their clients, for the queues that this node
+//! leads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +19,7 @@ use crate::replication::protocol::{Answer, Attach, Call, Wire, WireFault, WireMe
 use crate::replication::rpc::Place;
 
 impl Replication {
-    /// The queue, if this node decides in it.
+    /// Returns the queue if this node leads it and is not shutting down.
     pub(in crate::replication) fn led_queue(&self, queue: u64) -> Option<Arc<Queue>> {
         let queue = self.queue(QueueId(queue))?;
         let is_ending = self.is_ending.load(Ordering::Acquire);
@@ -39,7 +40,8 @@ impl Replication {
         }
     }
 
-    /// All groups' heartbeats come over the same link: it must wait neither for a long purge nor for its commit.
+    /// Runs a purge in its own task. The link also carries the heartbeats of all groups, so it must
+    /// not wait for a long purge or for its commit.
     fn purge_for(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
         let Some(this) = self.weak_self.upgrade() else {
             return;
@@ -64,14 +66,14 @@ impl Replication {
             Call::Counts | Call::Declared | Call::EndIf { .. } => {
                 match queue_ops::count(&queue, &call) {
                     Some((ready, consumers)) => Answer::Counts { ready, consumers },
-                    // Whoever asks again soon hears that it is gone.
+                    // The caller retries and soon finds that the queue is gone.
                     None => Answer::Fault(WireFault::NotHere),
                 }
             }
             Call::Copy => self.answer_copy(from, queue.id.0),
-            // These take their time, and are answered by others.
+            // These calls can be slow, so `on_call` runs them in their own tasks.
             Call::Tell(_) | Call::Purge | Call::Backup { .. } => Answer::Fault(WireFault::NotHere),
-            // Asked again soon.
+            // The caller retries shortly.
             Call::Get { .. } if self.withholds(queue.lane) || self.is_starting() => {
                 Answer::Fault(WireFault::NotHere)
             }
@@ -114,7 +116,7 @@ impl Replication {
             && let Some(group) = queue.wants_first_mark(self)
         {
             self.groups.hurry(group);
-            // Asked again soon.
+            // The caller retries shortly, by which time the delivery watermark should be logged.
             return Answer::Fault(WireFault::NotHere);
         }
         let mut after = After::default();

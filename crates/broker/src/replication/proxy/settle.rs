@@ -11,7 +11,8 @@ use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};
 use crate::replication::rpc::Place;
 
-/// Settles that nobody could take. Bounded by what the channels had in hand.
+/// Settlements that could not be sent to a leader yet. Bounded by the channels' unacknowledged
+/// deliveries.
 #[derive(Default)]
 pub(in crate::replication) struct Unsent(Mutex<Vec<UnsentSettle>>);
 
@@ -38,7 +39,7 @@ impl Unsent {
 }
 
 impl Replication {
-    /// Answers false when it is kept for later.
+    /// Sends a settlement to the queue's leader. Returns `false` if it was kept to be sent later.
     pub(crate) fn settle_away(
         &self,
         queue: &Queue,
@@ -64,7 +65,8 @@ impl Replication {
         is_sent
     }
 
-    /// Tells the node that leads the queue, if every consumer of the channel at the queue is there.
+    /// Sends a settlement to the queue's leader, if all consumers that the channel has on the queue
+    /// are attached to it. Returns whether it was sent.
     fn send_settle(&self, queue: &Queue, settle: &UnsentSettle) -> bool {
         let Place::At(node) = self.place(queue) else {
             return false;
@@ -119,7 +121,7 @@ impl Replication {
         }
     }
 
-    /// Whether every consumer of the channel at the queue is attached to this node.
+    /// Returns whether all consumers that the channel has on the queue are attached to `node`.
     fn are_at(&self, node: NodeId, queue: &Queue, holder: HolderId) -> bool {
         let consumers = self.attachments.at_queue(queue.id, holder..=holder);
         let mut own = consumers
@@ -128,7 +130,7 @@ impl Replication {
         own.all(|own| own.is_at(node))
     }
 
-    /// Whether settles in queues like these wait to be said.
+    /// Returns whether there are unsent settlements for any queue that `which` selects.
     pub(in crate::replication) fn has_unsent(&self, which: impl Fn(QueueId) -> bool) -> bool {
         let unsent = self.unsent.0.lock();
         unsent.iter().any(|settle| which(settle.queue))

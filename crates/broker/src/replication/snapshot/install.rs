@@ -1,7 +1,8 @@
-//! Another member's state takes the place of this one's.
+//! Replaces this member's state with a snapshot from another member.
 //!
-//! Messages go to segments as they are read, oldest first, and a checkpoint is written before the log hears of it. Must not
-//! know how a snapshot travels.
+//! Messages are written to segments as they are read, oldest first. A checkpoint is written before
+//! the Raft log learns that the snapshot is installed. Transferring the snapshot is the job of
+//! `cluster`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::replication::Replication;
 
 const NEWS_LOOK: Duration = Duration::from_millis(5);
 
-/// Messages of one queue, of one chunk.
+/// Consecutive messages of one queue within one chunk.
 type Run = Result<Vec<Message>, SnapshotError>;
 
 pub(super) fn install_metadata(
@@ -56,13 +57,14 @@ pub(super) fn install_metadata(
             replication.remove_queue(queue.id);
         }
     }
-    // Of queues whose declaration was not applied again since the start.
+    // Drop the stores of deleted queues whose declarations have not been replayed since the start.
     replication.drop_deleted_stores(replication.storage.segments().stores());
     tell_tenants(replication, tenants_before);
     Ok(())
 }
 
-/// Ends what is kept under the names of exchanges that were deleted in the changes that this node has missed.
+/// Drops the state that is kept by exchange name, for exchanges that may have been deleted in the
+/// changes that this node missed.
 fn forget_exchanges(replication: &Replication) {
     replication.histories.forget_all();
     let metadata = replication.metadata.read();
@@ -85,7 +87,8 @@ fn tenants(replication: &Replication) -> HashSet<Tenant> {
     users.chain(vhosts).collect()
 }
 
-/// Those that were deleted lose their connections; the others may have other limits.
+/// Closes the connections of deleted tenants, and updates the others, whose limits may have
+/// changed.
 fn tell_tenants(replication: &Replication, before: HashSet<Tenant>) {
     let now = tenants(replication);
     now.iter()
@@ -98,7 +101,8 @@ fn tell_tenants(replication: &Replication, before: HashSet<Tenant>) {
     replication.on_events(&Vec::from_iter(events));
 }
 
-/// Makes the queues that the metadata have and the node has not; answers all that there should be.
+/// Creates the queues that are in the metadata but not on this node, and reconfigures the others.
+/// Returns the ids of all queues that should exist.
 fn declare_missing(replication: &Replication) -> HashSet<QueueId> {
     let records: Vec<_> = replication.metadata.read().queues().cloned().collect();
     let delaying = delayed::exchanges(&replication.metadata.read());
@@ -118,13 +122,14 @@ fn declare_missing(replication: &Replication) -> HashSet<QueueId> {
             missing.extend(delayed::store(replication, exchange));
         }
     }
-    // Once one is there, those before it that are not count as deleted, and their messages are dropped.
+    // Declare in id order. Once a queue exists, missing queues with lower ids count as deleted, and
+    // their messages are dropped.
     missing.sort_unstable_by_key(|queue| queue.id);
     let declared: Vec<_> = missing
         .into_iter()
         .map(|queue| replication.declared(queue))
         .collect();
-    // Not before all are there that dead letters may go to.
+    // Run the queues only after all possible dead-letter targets exist.
     declared.iter().for_each(|queue| replication.awake(queue));
     for record in known {
         if let Some(queue) = replication.queue(record.id) {
@@ -150,7 +155,7 @@ pub(super) fn install_group(
     while let Some(first) = runs.next().transpose()? {
         let id = QueueId(first[0].queue);
         await_news(replication, id)?;
-        // Else it was deleted.
+        // The queue is missing only if it has been deleted.
         let Some(queue) = replication.queue(id) else {
             continue;
         };
@@ -159,7 +164,8 @@ pub(super) fn install_group(
         install_queue(replication, &queue, index, own)?;
         installed.insert(id);
     }
-    // All others are empty, those that are not known yet as well.
+    // Every queue that is not in the snapshot is empty, including those whose declarations have not
+    // been replayed yet.
     newest_on_disk(replication).map_or(Ok(()), |id| await_news(replication, id))?;
     replication.forget_early(stream, index);
     let mut others = replication.queues_of(stream);
@@ -169,7 +175,7 @@ pub(super) fn install_group(
         .try_for_each(|queue| install_queue(replication, queue, index, iter::empty()))
 }
 
-/// None of them is empty.
+/// Decodes a chunk and splits it by queue. No run is empty.
 fn runs_of(chunk: io::Result<Bytes>) -> Result<Vec<Run>, SnapshotError> {
     let mut runs: Vec<Run> = Vec::new();
     for message in postcard::from_bytes::<Vec<Message>>(&chunk?)? {
@@ -184,7 +190,8 @@ fn runs_of(chunk: io::Result<Bytes>) -> Result<Vec<Run>, SnapshotError> {
     Ok(runs)
 }
 
-/// The news of a queue comes through the group of the metadata, and may be later than its messages.
+/// Blocks until the queue's declaration has been applied. It comes through the metadata group and
+/// may arrive after the queue's messages.
 fn await_news(replication: &Replication, queue: QueueId) -> Result<(), SnapshotError> {
     while !replication.knows_of(queue) {
         if replication.is_ending.load(Ordering::Acquire) {
@@ -219,7 +226,7 @@ fn install_queue(
         .storage
         .checkpoints()
         .put(&[(store, index, &checkpoint)])?;
-    // The metadata have gone on meanwhile.
+    // The queue may have been deleted or reconfigured in the meantime.
     if replication.queue(queue.id).is_none() {
         replication.storage.drop_store(store);
         return Ok(());
@@ -229,18 +236,18 @@ fn install_queue(
     Ok(())
 }
 
-/// A queue's next state, while it is put together.
+/// Builds the state of a queue from a snapshot.
 struct Successor<'a> {
     engine: &'a Engine,
     queue: &'a Queue,
     machine: QueueMachine<Content>,
-    /// Of those that were returned, or have died.
+    /// The delivery state of the messages that have been requeued or are being dead-lettered.
     counted: Vec<(EntryId, Counted)>,
 }
 
 impl Successor<'_> {
-    /// Writes those to segments that are not there. That one is in the journal counts for nothing: no entry before the
-    /// snapshot is applied again.
+    /// Adds messages, and writes those that are not in a segment yet to one. A copy in the journal
+    /// is not enough, because entries before the snapshot are never replayed.
     fn take(&mut self, messages: &[Message]) -> Result<(), StorageError> {
         let queue = self.queue;
         let found: Vec<_> = queue.with_state(|state| {
@@ -276,9 +283,10 @@ impl Successor<'_> {
         Ok(())
     }
 
-    /// Gives back what only the old state had; answers the checkpoint of the new one.
+    /// Replaces the queue's state, and frees the messages that only the old state had. Returns the
+    /// checkpoint of the new state.
     fn take_over(self, state: &mut QueueState, index: u64) -> Vec<u8> {
-        // What is dead in segments stays so: their bytes are still there.
+        // Keep the record of removed messages, because their bytes are still in the segments.
         let mut ledger = state.ledger.dead_only();
         for old in state.machine.live_from(EntryId(0)) {
             state.memory.leaves(&old.content);
@@ -309,7 +317,7 @@ impl Successor<'_> {
     }
 }
 
-/// Where the message lies in the queue's segments, if it does.
+/// Returns the message's location in the queue's durable segments, if it is stored there.
 fn stored(state: &QueueState, message: &Message) -> Option<Location> {
     match *state.machine.entry(EntryId(message.entry))?.content {
         Content::Stored(place) => Some(place),

@@ -1,7 +1,8 @@
-//! The state of a machine on its way to a member whose log is too far behind.
+//! Creates snapshots for a member whose log is too far behind.
 //!
-//! Queues travel as their live messages, one queue after the other, each message with its number and counts.
-//! What becomes of them is in `install`.
+//! A metadata snapshot is a metadata checkpoint. The snapshot of a queue group lists the live
+//! messages of one queue after another, each with its id and delivery state. `install` applies
+//! them.
 
 use std::io;
 
@@ -23,12 +24,12 @@ use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;
 use crate::replication::queue_group::ReplicatedGroup;
 
-/// Bytes of messages in one chunk.
+/// The number of message bytes at which a chunk is sent.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Messages looked at under one lock of their queue.
+/// The number of messages read each time the queue's lock is taken.
 const SLICE: usize = 500;
 
-/// What went wrong with a snapshot.
+/// Why a snapshot could not be created or installed.
 #[derive(Debug, Error)]
 pub(crate) enum SnapshotError {
     #[error("the node is stopping")]
@@ -58,7 +59,7 @@ pub(super) struct Message {
     pub(in crate::replication) priority: u8,
     pub(in crate::replication) persistent: bool,
     pub(super) expires_at: Option<u64>,
-    /// See `format::delivery_state`.
+    /// The delivery state, encoded as in `format::delivery_state`.
     pub(super) counted: Vec<u8>,
     pub(in crate::replication) blob: Bytes,
 }
@@ -122,7 +123,9 @@ impl SnapshotMachine for ReplicatedGroup {
             }
         }
         out.flush(chunk)?;
-        // It leaves out what has ended here. If that is overdue, it may be the receiver that the majority lacks.
+        // The snapshot omits messages that were removed here, so wait until those removals are
+        // committed. Stop waiting when they are overdue, because the receiver may be the member
+        // that the majority lacks.
         group_of(self.stream())
             .into_iter()
             .for_each(|group| replication.groups.await_ends(group));
@@ -144,7 +147,8 @@ impl SnapshotMachine for ReplicatedGroup {
     }
 }
 
-/// After a start a queue may have segments before its declaration is applied again.
+/// Returns the highest queue id that has segments. After a start, a queue can have segments before
+/// its declaration is replayed.
 pub(super) fn newest_on_disk(replication: &Replication) -> Option<QueueId> {
     replication
         .storage
@@ -183,7 +187,7 @@ impl Outgoing {
     }
 }
 
-/// The next live messages of a queue.
+/// Returns the next live messages of a queue, starting at id `from`, without loading their bytes.
 fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
     queue.with_state(|state| {
         let live = state.machine.live_from(EntryId(from)).take(SLICE);
@@ -203,14 +207,16 @@ fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
     })
 }
 
-/// The message with its bytes. One that has gone meanwhile is left out; so is what cannot be read, which was reported.
+/// Loads the bytes of a message. Returns `None` if the message has been removed in the meantime, or
+/// if it cannot be read, which has already been logged.
 fn loaded(
     replication: &Replication,
     queue: &Queue,
     (message, content): (Message, Content),
     ahead: &mut Option<Run>,
 ) -> Option<Message> {
-    // A compaction may have moved it since; under the lock it stays where it is.
+    // A compaction may have moved the message. Retry under the queue's lock, which keeps it in
+    // place.
     let again = || {
         queue.with_state(|state| {
             let entry = state.machine.entry(EntryId(message.entry))?;
@@ -227,7 +233,8 @@ fn loaded(
     Some(Message { blob, ..message })
 }
 
-/// Counts and standing of a message. Who holds it is the leader's business.
+/// Encodes the delivery state of a message. Which consumer holds it is left out, because only the
+/// leader tracks that.
 fn counted_of(entry: &EntryView<'_, Content>) -> Vec<u8> {
     let standing = match entry.state {
         EntryState::Delayed { until } => Standing::HeldBack(until),

@@ -15,12 +15,12 @@ use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::{CallError, Place};
 
-/// How long a consumer waits for the one node that has its queue, before it is cancelled. A cut link is gone round
-/// within this time.
+/// How long a consumer of a classic queue waits for the queue's unreachable home node before it is
+/// cancelled. A broken link is relayed through another node within this time.
 const ADRIFT_MAX: Duration = Duration::from_secs(8);
 
 impl Replication {
-    /// Consumers that were attached to the node's queues of the group are nowhere.
+    /// Invalidates the attachments to `node` of all consumers on this group's queues.
     pub(crate) fn unsettle_group(&self, stream: StreamId, node: NodeId) {
         for mut own in self.attachments.iter_mut() {
             let of_group = own.queue.lane.group().map(stream_of) == Some(stream);
@@ -30,19 +30,21 @@ impl Replication {
         }
     }
 
-    /// This node leads the group no more, if only for a moment: it has let go of all consumers.
+    /// Asks the other nodes to attach their consumers on this group's queues again. This node has
+    /// stepped down, if only briefly, and has dropped all of them.
     pub(crate) fn renew_group(&self, stream: StreamId) {
         for node in self.other_nodes() {
             let message = match self.links.has(node, Skill::Joining) {
                 true => Wire::RenewGroup { stream: stream.0 },
-                // One of the release before knows only all of them together.
+                // An older release can only reattach all of its consumers at once.
                 false => Wire::Renew,
             };
             self.say(node, &message);
         }
     }
 
-    /// Attaches again what is not where its queue is led, and sends what could not be sent.
+    /// Reattaches the consumers that are not attached to their queue's leader, and sends unsent
+    /// settlements.
     pub(crate) fn tend_attachments(self: &Arc<Self>) {
         let astray: Vec<ConsumerId> = self
             .attachments
@@ -66,8 +68,8 @@ impl Replication {
         self.send_unsent();
     }
 
-    /// Ends consumers of queues that went with their only node.
-    // rabbitmq: consumers of a classic queue hear basic.cancel when its node goes down
+    /// Cancels the consumers of classic queues whose home node has been unreachable for too long.
+    // rabbitmq: consumers of a classic queue receive basic.cancel when its node goes down
     fn cancel_adrift(&self) {
         let is_lost = |own: &Attachment| {
             let lives_elsewhere = matches!(own.queue.lane, Lane::Away(_));
@@ -100,7 +102,8 @@ impl Replication {
                 .collect()
         };
         held.extend(self.unsent.of(queue.id, holder.id));
-        // Silent until the answer is here, for what comes before it does not count.
+        // Attach the consumer paused, because deliveries that arrive before the response would be
+        // ignored.
         let silent = Consumer {
             paused: consumer.paused | Pause::WINDOW,
             ..consumer.clone()
@@ -111,7 +114,7 @@ impl Replication {
         let at = match attached {
             Ok(Some(at)) => Some(at),
             Ok(None) => {
-                // An exclusive consumer is alone by right already.
+                // The consumer's exclusivity was already checked when it was first attached.
                 consumer.exclusive = false;
                 let mut after = After::default();
                 let paused = consumer.paused;
@@ -147,7 +150,8 @@ impl Replication {
         self.answer_roll_calls();
     }
 
-    /// Tells the leader which reasons for a consumer's silence are others than when it was attached.
+    /// Sends the leader the pause reasons that differ from `told`, with which the consumer was
+    /// attached.
     fn correct_pause(&self, at: NodeId, own: &Attachment, told: Pause) {
         let whose = (own.queue.id, own.consumer.id);
         let (lifted, further) = (told.without(own.paused), own.paused.without(told));
@@ -159,19 +163,20 @@ impl Replication {
         }
     }
 
-    /// The same where this node leads: its outbox may have drained while the consumer was in no queue.
+    /// Like `sync_remote_pause`, for a queue that this node leads. The outbox may have drained
+    /// while the consumer was not attached.
     fn correct_pause_here(&self, queue: &Arc<Queue>, consumer: ConsumerId, told: Pause) {
         let mut paused = told;
         self.change_attachment(consumer, |own, _| paused = own.paused);
         let (lifted, further) = (told.without(paused), paused.without(told));
-        // A full outbox pauses it again by itself.
+        // A full outbox pauses the consumer again by itself.
         queue.pause(consumer, further.without(Pause::WINDOW));
         if !lifted.is_none() {
             self.resume(queue, consumer, lifted);
         }
     }
 
-    /// The client has cancelled the consumer, or is gone, while it was being attached.
+    /// Undoes an attach during which the client cancelled the consumer or closed its channel.
     fn detach_late(
         &self,
         queue: &Arc<Queue>,
@@ -191,7 +196,8 @@ impl Replication {
         self.end_if_closed(queue, holder);
     }
 
-    /// Attachments at this node are void: the link broke, or its leader changed.
+    /// Invalidates all attachments to `node` and fails the pending calls to it. Called when its
+    /// link breaks or is re-established, and when it asks for a reattach.
     pub(crate) fn unsettle(&self, node: NodeId) {
         self.calls.give_up(node);
         for mut own in self.attachments.iter_mut() {
