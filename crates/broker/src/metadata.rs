@@ -294,7 +294,7 @@ fn log_step_limit(text: &str, name: &str) {
 /// The node that proposed a change, and the ticket of the attempt.
 type Asker = (u64, u64);
 
-/// Splits the next change off an entry. Returns its proposal id, its JSON and the rest of the
+/// Splits the next change off an entry. Returns its ticket, its JSON and the rest of the
 /// entry.
 fn next_change(entry: &[u8]) -> Option<(Option<Asker>, &[u8], &[u8])> {
     let (len, mut rest) = entry.split_first_chunk::<4>()?;
