@@ -1,10 +1,12 @@
-//! The one place of this crate that reads the clock; the rules get time as an argument.
+//! Reads the wall clock. This is the only module of the crate that does; the rules in `broker-core`
+//! receive the time as an argument.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use broker_core::Timestamp;
 
-/// Microseconds since the epoch; zero for a clock before it. For rates, which divide a second.
+/// Returns the microseconds since the Unix epoch, or zero if the clock is before it. Rate limits
+/// need this resolution.
 pub(crate) fn now_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {
@@ -12,7 +14,7 @@ pub(crate) fn now_us() -> u64 {
     })
 }
 
-/// Milliseconds since the epoch; zero for a clock before it.
+/// Returns the milliseconds since the Unix epoch, or zero if the clock is before it.
 pub(crate) fn now() -> Timestamp {
     let millis = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -22,10 +24,11 @@ pub(crate) fn now() -> Timestamp {
     Timestamp(millis)
 }
 
-/// More than a clock that is being adjusted gains or loses between two looks.
+/// The smallest difference that counts as a jump. A clock that is adjusted gradually gains or loses
+/// less than this between two polls.
 const JUMP_MS_MIN: u64 = 2_000;
 
-/// Notices when the clock is set.
+/// Detects jumps of the wall clock by comparing it with the monotonic clock.
 pub(crate) struct Watch(Instant, Timestamp);
 
 impl Watch {
@@ -33,7 +36,7 @@ impl Watch {
         Self(Instant::now(), now())
     }
 
-    /// The time, and whether it has jumped since the last look.
+    /// Returns the current time, and whether the clock has jumped since the last poll.
     pub(crate) fn look(&mut self) -> (Timestamp, bool) {
         let Self(then, before) = std::mem::replace(self, Self::new());
         let expected = before.0 + (self.0 - then).as_millis() as u64;

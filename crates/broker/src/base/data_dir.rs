@@ -1,4 +1,4 @@
-//! The files that the broker keeps in the data directory beside those of the storage.
+//! The files that the broker keeps in the data directory, in addition to those of `storage`.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -8,8 +8,8 @@ use std::path::Path;
 pub(crate) const IDENTITY: &str = "identity.json";
 /// The last known addresses of the other nodes.
 pub(crate) const PEERS: &str = "peers.json";
-/// Marks a member that may have forgotten what it acknowledged. The next start logs that in every
-/// replica group, and then removes the marker.
+/// Marks a member that may have lost log entries that it had acknowledged. The next start logs that
+/// in every replica group, and then removes the marker.
 pub(crate) const RESTORED: &str = "restored";
 /// Marks a restore that has not finished.
 pub(crate) const RESTORING: &str = "restoring";
@@ -26,7 +26,7 @@ pub(crate) fn unmark(dir: &Path, marker: &str) -> io::Result<()> {
     sync(dir)
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, which makes its entries durable.
 pub(crate) fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

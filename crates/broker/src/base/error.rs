@@ -1,18 +1,18 @@
-//! Why a node does not start.
+//! The errors that prevent a node from starting.
 
 use std::path::PathBuf;
 
 use storage::StorageError;
 
-/// Start-up failed; nothing is served.
+/// An error during start-up. The node serves no clients.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The data directory could not be made.
+    /// The data directory could not be created.
     #[error("cannot create the data directory {}: {source}", path.display())]
     CreateDataDir {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The stored metadata cannot be read.
@@ -21,16 +21,16 @@ pub enum OpenError {
     /// The stored metadata was written by another release.
     #[error("the stored metadata has format {found}, this release reads format 1")]
     MetadataFormat {
-        /// The format it names.
+        /// The format version that was found.
         found: u32,
     },
     /// A stored batch or checkpoint cannot be read.
     #[error("the stored state of {what} cannot be read")]
     Unreadable {
-        /// Whose state it is.
+        /// A description of the unreadable state.
         what: String,
     },
-    /// The metadata is older than the messages: to go on would delete them.
+    /// The metadata is older than the stored messages. Continuing would delete them.
     #[error(
         "found messages of queue number {queue}, which is not in the stored metadata: the file \
          `checkpoints` does not match the other data files"
@@ -45,38 +45,38 @@ pub enum OpenError {
         /// One sentence for each of the first files, with the queues that it affects.
         files: Vec<String>,
     },
-    /// The operator's fault: queues live in groups that would not be there.
+    /// `quorum.groups` was decreased, so some stored queues belong to groups that would not exist.
     #[error(
         "`quorum.groups` is {configured}, but stored queues are spread over at least {needed} \
          groups; it can be increased but not decreased: set it to {needed} or more"
     )]
     FewerGroups {
-        /// What the options say.
+        /// The configured number of groups.
         configured: u32,
-        /// What the stored queues need.
+        /// The number of groups that the stored queues need.
         needed: u32,
     },
-    /// The log of a replica group does not fit together.
+    /// The log of a replica group is inconsistent.
     #[error(transparent)]
     Log(#[from] cluster::LogFault),
-    /// A replica group does not start.
+    /// A replica group failed to start.
     #[error("failed to start the replica group of journal stream {stream}: {why}")]
     Group {
         /// The group's stream in the journal.
         stream: u32,
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
-    /// The data is a cluster's, the configuration is not.
+    /// The data directory belongs to a cluster member, but the node is configured as standalone.
     #[error(
         "the data directory belongs to a node of a cluster, but `cluster.nodes` is not set; restore \
         its previous value"
     )]
     Clustered,
-    /// The configuration is a cluster's, the data is not.
+    /// The node is configured as a cluster member, but the data directory is a standalone node's.
     #[error("the data directory belongs to a standalone node, but `cluster.nodes` is set")]
     NotClustered,
-    /// The data is another node's.
+    /// The data directory belongs to another node of the cluster.
     #[error(
         "the data directory belongs to node {stored} of its cluster, but `cluster.node` is {configured}"
     )]
@@ -98,7 +98,7 @@ pub enum OpenError {
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
-    /// Storage refuses or fails.
+    /// The storage engine refused the data directory or failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

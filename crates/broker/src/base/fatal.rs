@@ -1,4 +1,4 @@
-//! The end of a node whose storage failed: it takes no more work and says why.
+//! Records a fatal storage failure. A failed node accepts no more work and reports the reason.
 
 use std::sync::OnceLock;
 
@@ -12,7 +12,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// The first reason stays.
+    /// Marks the node as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, why: &str) {
         if self.why.set(why.to_owned()).is_ok() {
             tracing::error!(why, "the node failed and no longer accepts work");
@@ -20,7 +20,7 @@ impl Failure {
         self.failed.notify_waiters();
     }
 
-    /// Returns when the node has failed, with the reason.
+    /// Waits until the node has failed, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         loop {
             let failed = self.failed.notified();
@@ -31,7 +31,7 @@ impl Failure {
         }
     }
 
-    /// What a client is told.
+    /// Returns the refusal that clients receive.
     pub(crate) fn refusal(&self) -> Refusal {
         let why = self
             .why

@@ -1,11 +1,11 @@
-//! Names that the broker makes for queues and consumers.
+//! Server-generated queue names and consumer tags.
 
 use broker_core::{ConsumerTag, QueueName};
 use rand::RngExt as _;
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// 22 URL-safe characters: 132 random bits.
+/// Returns 22 random URL-safe characters (132 bits).
 pub(crate) fn suffix() -> String {
     let mut rng = rand::rng();
     (0..22)
@@ -13,10 +13,10 @@ pub(crate) fn suffix() -> String {
         .collect()
 }
 
-/// Characters that a node's number takes in a name.
+/// The number of characters that encode a node's number in a suffix.
 const NODE_CHARACTERS: usize = 3;
 
-/// As `suffix`, with a node's number in front, which others read with `node_in`.
+/// Like `suffix`, but the first characters encode a node's number. `node_of_suffix` decodes it.
 pub(crate) fn suffix_of_node(node: u64) -> String {
     let digits = (0..NODE_CHARACTERS).map(|place| (node >> (6 * place)) as usize & 63);
     let digits = digits.map(|digit| char::from(ALPHABET[digit]));
@@ -25,7 +25,7 @@ pub(crate) fn suffix_of_node(node: u64) -> String {
         .collect()
 }
 
-/// The number of the node that made this suffix.
+/// Returns the number of the node that generated this suffix.
 pub(crate) fn node_in(suffix: &str) -> Option<u64> {
     let digits = suffix.as_bytes().get(..NODE_CHARACTERS)?;
     (0..).zip(digits).try_fold(0, |node, (place, digit)| {

@@ -1,66 +1,65 @@
-//! Every bound of the running node, with the sum in the comments.
+//! The fixed limits of a running node, with the reasoning behind their values.
 
 use std::ops::RangeInclusive;
 
-/// Signals that wait for one connection: one close per channel at most (2,047), one close of the
-/// connection, and a few alarms.
+/// Maximum pending signals of one connection: at most one close per channel (2,047), one close of
+/// the connection, and a few alarms.
 pub(crate) const SIGNALS_MAX: usize = 2_100;
 
-/// Bytes published and not yet applied, over all groups, above which publishers' sockets are not
-/// read. One journal write of this size takes well under a second on an ordinary disk.
+/// Maximum bytes, over all groups, that are published but not yet applied. Above this, publishers'
+/// sockets are not read. An ordinary disk writes this much to the journal in well under a second.
 pub(crate) const STAGED_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes that may be under way to queues without having been looked at when memory becomes tight: what
-/// is staged, and the turns of as many connections as have one at a time. Only what checks the memory's
-/// limit in debug builds needs it.
+/// Bytes that can be in flight without having passed a memory check when memory gets close to its
+/// limit: the staged bytes, plus the turns of the connections that run concurrently. Only the check
+/// of the memory limit in debug builds uses this.
 #[cfg(debug_assertions)]
 pub(crate) const UNSEEN_BYTES_MAX: u64 = 2 * STAGED_BYTES_MAX as u64;
 
-/// Deliveries and bytes of one dispatch slice: the queue's lock is held for no longer, and an
-/// outbox overshoots its mark by no more than one slice.
+/// Maximum deliveries in one dispatch slice. A slice bounds how long the queue's lock is held, and
+/// how far an outbox can exceed its high-water mark.
 pub(crate) const DISPATCH_SLICE: usize = 256;
-/// See [`DISPATCH_SLICE`].
+/// Maximum bytes in one dispatch slice. See [`DISPATCH_SLICE`].
 pub(crate) const DISPATCH_SLICE_BYTES: usize = 256 << 10;
 
-/// Routes a channel remembers; the table is emptied when it is full.
+/// Maximum routes in a channel's cache. The cache is cleared when it is full.
 pub(crate) const ROUTES_CACHED_MAX: usize = 1_024;
 
-/// Bytes of publishes that one transaction may hold.
+/// Maximum bytes of publishes in one transaction.
 pub(crate) const TRANSACTION_BYTES_MAX: u64 = 256 << 20;
 
-/// Memory that a transaction may always take, so that large ones cannot crowd out small ones.
+/// Memory that a transaction may always use, so that large transactions cannot starve small ones.
 pub(crate) const TRANSACTION_EXEMPT_BYTES: u64 = 16 << 10;
 
-/// Memory that the partial messages of a connection may always take: one read.
+/// Memory that the partially received messages of a connection may always use: one socket read.
 pub(crate) const INCOMING_EXEMPT_BYTES: u64 = 128 << 10;
 
-/// Disk space for the partial messages of all connections.
+/// Maximum disk space for the partially received messages of all connections.
 pub(crate) const INCOMING_DISK_BYTES_MAX: u64 = 4 << 30;
 
-/// Partial messages, open transactions and staged messages may each keep this part of the memory
-/// watermark in memory.
+/// Partially received messages, open transactions and staged messages may each use the memory
+/// watermark divided by this. The result is called the buffer share.
 pub(crate) const BUFFER_PART: u64 = 8;
 
-/// That share, however low the watermark is, and without one.
+/// The bounds of the buffer share. They apply however low the watermark is, and also without one.
 pub(crate) const BUFFER_SHARE_BYTES: RangeInclusive<u64> = 4 << 20..=1 << 30;
 
-/// Users and vhosts whose connections in a second are remembered; those at rest are forgotten when
-/// there are more.
+/// The number of users and vhosts whose connection rate is tracked before idle entries are evicted.
 pub(crate) const CONNECTION_RATES_MAX: usize = 10_000;
 
-/// Consumers that wait for room in what their user or vhost has in hand; when there are more, those of
-/// deleted queues are forgotten.
+/// The number of consumers waiting for an unacked quota at which those of deleted queues are first
+/// removed.
 pub(crate) const WAITING_KEPT: usize = 1_024;
 
-/// How long a list waits for what other nodes have to add to it.
+/// How long a listing waits for the replies of other nodes.
 pub(crate) const ENQUIRY_MS_MAX: u64 = 2_000;
 
-/// How long a client's call at a queue of another node waits for that node, or for a leader.
+/// How long a client's operation on a remote queue waits for that node, or for a leader.
 pub(crate) const REMOTE_CALL_MS_MAX: u64 = 15_000;
 
-/// How long a change of the metadata waits for a majority of the nodes.
+/// How long a metadata change waits for a majority of the nodes.
 pub(crate) const METADATA_MS_MAX: u64 = 20_000;
 
-/// Publish rates of users and vhosts that are remembered; those that no channel uses and that are
-/// at rest are forgotten when there are more.
+/// The number of tracked publish rates of users and vhosts at which entries are evicted that are
+/// idle and used by no channel.
 pub(crate) const PUBLISH_RATES_MAX: usize = 10_000;

@@ -1,8 +1,10 @@
-//! Comparison of names on the path of a message.
+//! Fast comparison of names on the message path.
 
-/// Whether two names are the same, where one of them is often the default exchange's. An empty name of
-/// ours has no memory: the C library's comparison of no bytes reads there with a masked instruction on
-/// processors that have one, and being kept from faulting costs those hundreds of cycles.
+/// Returns whether two names are equal. Optimized for the default exchange's empty name.
+///
+/// An empty name has no allocation, so its pointer dangles. On processors with masked loads, the C
+/// library's `memcmp` still reads from that address for a length of zero, and suppressing the fault
+/// costs hundreds of cycles.
 #[inline]
 pub(crate) fn is_same_name(one: impl AsRef<[u8]>, other: impl AsRef<[u8]>) -> bool {
     let (one, other) = (one.as_ref(), other.as_ref());

@@ -1,14 +1,15 @@
-//! Work on very many messages of one queue. Queues are run by whoever has work for them, and that thread serves
-//! others as well: it may be the one that listens to all sockets, or the one that applies for all queues.
+//! Moves work on very many messages off the shared threads.
 //!
-//! Knows threads; not what the work is.
+//! A queue runs on whichever thread has work for it. That thread also serves others: it may be the
+//! one that polls all sockets, or the one that applies log entries for all queues.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// From so many messages on, work takes milliseconds.
+/// The number of messages from which an operation takes milliseconds.
 pub(crate) const MANY_MESSAGES: u64 = 10_000;
 
-/// Does it here; if it is long, another thread takes over the connections of this one meanwhile.
+/// Runs `work` on this thread. If it is long, another thread takes over this thread's other tasks
+/// meanwhile.
 pub(crate) fn in_place<T>(messages: u64, work: impl FnOnce() -> T) -> T {
     let has_others = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
     match messages >= MANY_MESSAGES && Handle::try_current().is_ok_and(has_others) {
@@ -17,7 +18,7 @@ pub(crate) fn in_place<T>(messages: u64, work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// For work that nobody waits for here: if it is long, it is left to another thread.
+/// Runs `work` whose result the caller does not need. If it is long, it runs on the blocking pool.
 pub(crate) fn aside(runtime: Option<&Handle>, messages: u64, work: impl FnOnce() + Send + 'static) {
     match runtime.filter(|_| messages >= MANY_MESSAGES) {
         Some(runtime) => drop(runtime.spawn_blocking(work)),

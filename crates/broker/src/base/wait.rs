@@ -1,11 +1,12 @@
-//! Waiting until something holds that others bring about.
+//! Waiting for a condition that other tasks make true.
 
 use tokio::sync::Notify;
 
-/// Returns when it holds. Whoever changes what it looks at wakes all that wait afterwards.
+/// Waits until `holds` returns true. Code that changes the condition must call `notify_waiters` on
+/// `news` afterwards.
 pub(crate) async fn until(news: &Notify, holds: impl Fn() -> bool) {
     loop {
-        // Listened for before the look, so that nothing is missed between the two.
+        // Register before checking, so that no notification is lost in between.
         let woken = news.notified();
         if holds() {
             return;
