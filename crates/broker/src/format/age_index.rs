@@ -1,7 +1,5 @@
-//! When log entries were written: a few samples for each stream, so that a message's age can be told
-//! though no message carries it.
-//!
-//! Knows indexes and times only.
+//! Estimates when a log entry was written, from a few samples per journal stream. This gives the
+//! age of a message although the queue keeps no timestamp for it.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +7,8 @@ use broker_core::Timestamp;
 use parking_lot::Mutex;
 use storage::StreamId;
 
-/// Samples of one stream; when there are more, every other one goes, and they are taken half as often.
+/// Maximum samples per stream. Beyond this, every second sample is dropped and the sampling
+/// interval doubles.
 const SAMPLES_MAX: usize = 1_024;
 const SAMPLE_EVERY_MS: u64 = 1_000;
 
@@ -35,7 +34,7 @@ impl Default for Samples {
 }
 
 impl Ages {
-    /// The entry at this index was written at this time. Indexes rise.
+    /// Records that the entry at `index` was written at time `at`. Indexes must increase.
     pub(crate) fn note(&self, stream: StreamId, index: u64, at: Timestamp) {
         let mut streams = self.streams.lock();
         let samples = streams.entry(stream).or_default();
@@ -54,8 +53,8 @@ impl Ages {
         }
     }
 
-    /// About when the entry at this index was written; `None` when that was before anything that is
-    /// known of the stream.
+    /// Returns approximately when the entry at `index` was written, or `None` if it precedes the
+    /// stream's first sample.
     pub(crate) fn written_at(&self, stream: StreamId, index: u64) -> Option<Timestamp> {
         let streams = self.streams.lock();
         let samples = &streams.get(&stream)?.taken;
@@ -79,7 +78,7 @@ mod tests {
         assert_eq!(ages.written_at(StreamId(2), 9), None);
         assert_eq!(ages.written_at(stream, 5), Some(Timestamp(500)));
         let age = |index: u64| index * 100 - ages.written_at(stream, index).unwrap().0;
-        // Within twenty seconds, though the samples cover hours.
+        // The error is under twenty seconds, although the samples cover hours.
         assert!(
             [77, 4_000, 50_000, 99_999]
                 .into_iter()

@@ -1,6 +1,6 @@
 //! The attributes that are stored beside each message in a segment.
 
-/// What is kept beside an item so that its queue can be restored without reading it.
+/// The data that lets a queue restore a message from a segment without reading its blob.
 ///
 /// ```text
 /// bits 0–39 expires at, milliseconds since 2020 (0 never) · 40–47 priority + 1 (0 none)
@@ -10,7 +10,7 @@
 pub(crate) struct Attributes {
     pub(crate) expires_at: Option<broker_core::Timestamp>,
     pub(crate) priority: Option<u8>,
-    /// Bytes of the blob that the length limits of its queue do not count.
+    /// Bytes of the blob that the queue's length limits do not count.
     pub(crate) uncounted_bytes: Option<u16>,
 }
 
@@ -23,7 +23,8 @@ impl Attributes {
         let expiry = self.expires_at.map_or(0, |at| {
             at.0.saturating_sub(EPOCH_2020_MS).clamp(1, EXPIRY_MASK)
         });
-        // Priority 255 shares its code with 254: both are above every level that queues have but one.
+        // Priority 255 is stored as 254. Only a queue with the highest possible number of levels
+        // could tell them apart.
         let priority = self
             .priority
             .map_or(0, |priority| u64::from(priority.min(254)) + 1);
@@ -31,7 +32,7 @@ impl Attributes {
         expiry | priority << 40 | head << 48
     }
 
-    /// Whether two items are alike in all but their sizes, and neither expires.
+    /// Returns whether two packed attributes differ only in size and have no expiry.
     pub(crate) fn wait_alike(packed: u64, other: u64) -> bool {
         let without_head = (1 << 48) - 1;
         packed & EXPIRY_MASK == 0 && (packed ^ other) & without_head == 0
@@ -49,7 +50,7 @@ impl Attributes {
     }
 }
 
-/// See [`Attributes::uncounted_bytes`]; `None` when there are too many to be kept beside the item.
+/// Computes [`Attributes::uncounted_bytes`]. Returns `None` if the number does not fit.
 pub(crate) fn uncounted(blob_len: usize, counted_bytes: u32) -> Option<u16> {
     u16::try_from(blob_len.saturating_sub(counted_bytes as usize)).ok()
 }

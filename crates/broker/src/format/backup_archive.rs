@@ -9,7 +9,7 @@ use crate::base::clock;
 pub(crate) const FORMAT: u32 = 1;
 pub(crate) const DESCRIPTION_NAME: &str = "backup.json";
 const BLOCK_BYTES: u64 = 512;
-/// The end of a tar archive.
+/// The end marker of a tar archive.
 pub(crate) const END: [u8; 2 * BLOCK_BYTES as usize] = [0; 2 * BLOCK_BYTES as usize];
 
 /// The contents of `backup.json`.
@@ -36,7 +36,7 @@ impl Description {
     }
 }
 
-/// The directory of a node within the archive.
+/// Returns the name of a node's directory within the archive.
 pub(crate) fn directory_of(node: u64) -> String {
     match node {
         0 => "standalone".to_owned(),
@@ -44,7 +44,7 @@ pub(crate) fn directory_of(node: u64) -> String {
     }
 }
 
-/// The length of a file in the archive, with its header and padding.
+/// Returns the length of a file in the archive, including its header and padding.
 pub(crate) fn entry_bytes(file_bytes: u64) -> u64 {
     BLOCK_BYTES + file_bytes.next_multiple_of(BLOCK_BYTES)
 }

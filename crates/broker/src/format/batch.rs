@@ -1,18 +1,23 @@
-//! The batch format: what one journal record (one entry of a replica group) says.
+//! The batch format. A batch is the payload of one journal record, or of one log entry of a replica
+//! group.
 //!
-//! A batch is a run of commands; each names the queues it is about by id. A published message is
-//! stored once for all queues of the batch, as a *blob* that deliveries are encoded from directly.
-//! Nothing here knows where a batch is stored.
+//! A batch is a sequence of commands, each of which names its queues by id. A published message is
+//! stored once for all of its queues in the batch, as a *blob*. Deliveries are encoded directly
+//! from the blob. The `put_*` functions append commands, [`BatchCommands`] reads them, and [`Blob`]
+//! parses a message.
 //!
 //! ```text
-//! batch    = version u8 · command*
-//! publish  = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
-//! meta     = flags u8 · priority u8 · published_at u64 · expires_at u64 · delivery_count u32 · acquired_count u32
-//! forget   = 2 · queue id u64 · count u32 · entry id u64 * count
-//! handed   = 4 · queue id u64 · log index u64
-//! returned = 3 · queue id u64 · entry id u64 · delivery_count u32 · acquired_count u32
-//! stands   = 5 · queue id u64 · entry id u64 · counted (see `delivery_state`)
-//! blob     = flags u8 · exchange (u8 length) · routing key (u8 length) · properties (u32 length) · body
+//! batch     = version u8 · command*
+//! publish   = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
+//! meta      = flags u8 · priority u8 · published_at u64 · expires_at u64
+//!           · delivery_count u32 · acquired_count u32
+//! remove    = 2 · queue id u64 · count u32 · entry id u64 * count
+//! returned  = 3 · queue id u64 · entry id u64 · delivery_count u32 · acquired_count u32
+//! watermark = 4 · queue id u64 · log index u64
+//! returned with state
+//!           = 5 · queue id u64 · entry id u64 · delivery state (see `delivery_state`)
+//! blob      = flags u8 · exchange (u8 length) · routing key (u8 length)
+//!           · properties (u32 length) · body
 //! ```
 
 use std::ops::Range;
@@ -26,7 +31,7 @@ use super::message_view::MessageView;
 use super::routing_key::RoutingKey;
 use crate::base::names::is_same_name;
 
-/// Version octet every batch begins with.
+/// The first byte of every batch.
 pub(crate) const BATCH_VERSION: u8 = 1;
 
 const PUBLISH: u8 = 1;
@@ -35,30 +40,33 @@ const RETURNED: u8 = 3;
 const HANDED_OUT: u8 = 4;
 const STANDS: u8 = 5;
 
-/// The meta of a publish and the number of its targets.
+/// The size of a publish command's `meta` and its number of targets.
 const PUBLISH_HEAD_BYTES: usize = 28;
 
 const PERSISTENT: u8 = 1;
 const HAS_PRIORITY: u8 = 2;
 
-/// The message went through a dead-letter exchange: its death history was written by a broker.
+/// The message was dead-lettered, so a broker wrote its death history.
 const BLOB_DEAD_LETTERED: u8 = 1;
-/// The headers hold blind copies: routing keys that no consumer may see.
+/// The message has a `BCC` header, whose routing keys consumers must not see.
 const BLOB_HAS_BCC: u8 = 2;
-/// A dead-letter key has taken the place of all its keys: the copies in its headers are history.
+/// A dead-letter routing key has replaced all of the message's keys, so its `CC` and `BCC` headers
+/// no longer route it.
 const BLOB_KEYS_REPLACED: u8 = 4;
-/// The routing key is stored as its bytes. Without this flag, which release 0.1.0 neither writes nor
-/// looks at, it is escaped (see `routing_key`).
+/// The routing key is stored as raw bytes. Without this flag it is escaped (see `routing_key`).
+/// Release 0.1.0 neither writes nor reads the flag.
 const BLOB_RAW_KEY: u8 = 8;
 
-/// What a queue must know of a message without reading it.
+/// The data that a queue needs about a message without parsing its blob.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EntryMeta {
     pub(crate) persistent: bool,
     pub(crate) priority: Option<u8>,
-    /// When the broker took it. The queue's message TTL counts from here after a restart.
+    /// When the broker accepted the message. After a restart, the queue's message TTL counts from
+    /// this time.
     pub(crate) published_at: Timestamp,
-    /// From the message's own expiration; the queue's message TTL is applied by the queue.
+    /// The expiry from the message's `expiration` property. The queue applies its own TTL
+    /// separately.
     pub(crate) expires_at: Option<Timestamp>,
     pub(crate) delivery_count: u32,
     pub(crate) acquired_count: u32,
@@ -72,14 +80,14 @@ pub(crate) struct NewMessage<'a> {
     pub(crate) properties: &'a [u8],
     pub(crate) body: &'a [u8],
     pub(crate) dead_lettered: bool,
-    /// Whether there is a BCC header.
+    /// Whether the message has a `BCC` header.
     pub(crate) has_bcc: bool,
-    /// Whether its routing key is its only one, whatever copies the headers name.
+    /// Whether `routing_key` is the only key, regardless of the `CC` and `BCC` headers.
     pub(crate) keys_replaced: bool,
 }
 
 impl NewMessage<'_> {
-    /// Nothing, for nobody.
+    /// An empty message, for publish commands that have no target.
     pub(crate) const EMPTY: NewMessage<'static> = NewMessage {
         exchange: "",
         routing_key: RoutingKey::new(b""),
@@ -90,12 +98,12 @@ impl NewMessage<'_> {
         keys_replaced: false,
     };
 
-    /// What queues may count of it.
+    /// Returns the lengths that queue limits may count.
     pub(crate) fn lengths(&self) -> Lengths {
         Lengths::of(self.properties, self.body.len(), self.dead_lettered)
     }
 
-    /// Length of the blob this message becomes.
+    /// Returns the length of the message's blob.
     pub(crate) fn blob_len(&self) -> usize {
         1 + 1
             + self.exchange.len()
@@ -107,7 +115,7 @@ impl NewMessage<'_> {
     }
 }
 
-/// Appends the blob: the one copy of the message's bytes.
+/// Appends the blob. This is the only time that the message's bytes are copied.
 #[inline(always)]
 pub(crate) fn put_blob(out: &mut Vec<u8>, message: &NewMessage<'_>) {
     let mut flags = 0;
@@ -136,7 +144,8 @@ fn put_properties(out: &mut Vec<u8>, properties: &[u8]) {
     out.extend_from_slice(properties);
 }
 
-/// Names are at most 255 bytes by the wire format; a longer one is cut rather than corrupting the record.
+/// Appends a name with a one-byte length. AMQP limits names to 255 bytes; a longer one is truncated
+/// so that it cannot corrupt the record.
 fn put_short(out: &mut Vec<u8>, name: &[u8]) {
     let bytes = &name[..name.len().min(255)];
     out.push(bytes.len() as u8);
@@ -162,7 +171,7 @@ pub(crate) fn put_publish(
     if meta.priority.is_some() {
         flags |= HAS_PRIORITY;
     }
-    // Put together first: each piece that is appended asks for room.
+    // Assemble the head first, because every append checks the vector's capacity.
     let mut head = [PUBLISH; 1 + PUBLISH_HEAD_BYTES];
     let mut rest = &mut head[1..];
     rest.put_u8(flags);
@@ -187,17 +196,19 @@ pub(crate) fn put_publish(
     }
 }
 
-/// A publish command in its batch, for those that differ from it in properties and body only.
+/// The position of a publish command in its batch. It is the template for further publishes that
+/// differ only in properties and body.
 pub(crate) struct PutPublish {
-    /// All but the body.
+    /// The whole command except the body.
     head: Range<usize>,
-    /// From the beginning of the command.
+    /// The offset of the blob length from the start of the command.
     blob_len_at: usize,
     properties_bytes: usize,
 }
 
 impl PutPublish {
-    /// Appends such a one to the same batch, with these properties if they are others. Answers the length of its blob.
+    /// Appends a copy of the command to the same batch, with another body and, if given, other
+    /// properties. Returns the length of the new blob.
     #[inline(always)]
     pub(crate) fn again(&self, out: &mut Vec<u8>, properties: Option<&[u8]>, body: &[u8]) -> usize {
         let blob_at = out.len() + self.blob_len_at + 4;
@@ -215,7 +226,7 @@ impl PutPublish {
     }
 }
 
-/// Appends a forget command: these entries of the queue are gone for good.
+/// Appends a remove command: these entries have left the queue permanently.
 pub(crate) fn put_forget(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
     out.push(FORGET);
     out.extend_from_slice(&queue.to_le_bytes());
@@ -223,7 +234,7 @@ pub(crate) fn put_forget(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
     out.extend(entries.iter().flat_map(|entry| entry.to_le_bytes()));
 }
 
-/// Appends a returned command: the entry is with its queue again, counted and standing so.
+/// Appends a returned command: the entry is back in its queue, with this delivery state.
 pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &Counted) {
     let is_in_line = counted.standing == Standing::InLine;
     out.push(if is_in_line { RETURNED } else { STANDS });
@@ -237,8 +248,8 @@ pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &
     }
 }
 
-/// Appends a handed-out mark: messages of the queue up to this log index may have been delivered.
-/// 0 takes earlier marks back.
+/// Appends a delivery watermark: the queue's messages up to this log index may have been delivered.
+/// An index of 0 clears the earlier watermarks.
 pub(crate) fn put_handed_out(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
     out.push(HANDED_OUT);
     out.extend_from_slice(&queue.to_le_bytes());
@@ -269,7 +280,7 @@ pub(crate) enum Command<'a> {
     },
 }
 
-/// Little-endian u64 ids in place.
+/// Little-endian `u64` ids, borrowed from a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ids<'a>(&'a [u8]);
 
@@ -283,7 +294,7 @@ impl Ids<'_> {
     }
 }
 
-/// The batch is not one that this version of the broker wrote.
+/// The batch is damaged, or was not written by this version of the broker.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum BatchFault {
     #[error("unknown batch version {0}")]
@@ -300,7 +311,7 @@ pub(crate) enum BatchFault {
 pub(crate) struct Commands<'a> {
     batch: &'a [u8],
     at: usize,
-    /// The last publish up to the length of its blob.
+    /// The bytes of the last publish command, up to but excluding its blob length.
     publish_head: &'a [u8],
 }
 
@@ -317,7 +328,8 @@ impl<'a> Commands<'a> {
         }
     }
 
-    /// Place and length of the blob of the next command, if that is a publish with the meta and the targets of the last.
+    /// If the next command is a publish with the same meta and targets as the last one, consumes it
+    /// and returns the offset and length of its blob.
     #[inline(always)]
     pub(crate) fn next_alike(&mut self) -> Option<(u32, u32)> {
         let head = Some(self.publish_head).filter(|head| !head.is_empty())?;
@@ -433,7 +445,7 @@ impl<'a> Iterator for Commands<'a> {
     }
 }
 
-/// A blob with its parts found.
+/// A parsed blob.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Blob<'a> {
     pub(crate) dead_lettered: bool,
@@ -446,12 +458,13 @@ pub(crate) struct Blob<'a> {
 }
 
 impl<'a> Blob<'a> {
-    /// Finds the parts; `None` when the bytes are no blob.
+    /// Parses a blob. Returns `None` if the bytes are not a valid one.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         Self::parse_expecting(bytes, ("", b""))
     }
 
-    /// As `parse`, but an exchange or stored key that equals one of `names` is given as that very slice.
+    /// Like `parse`, but if the exchange or the stored key equals the one in `names`, returns that
+    /// same slice.
     #[inline(always)]
     pub(crate) fn parse_expecting(bytes: &'a [u8], names: (&'a str, &'a [u8])) -> Option<Self> {
         let (&flags, rest) = bytes.split_first()?;
@@ -480,12 +493,12 @@ impl<'a> Blob<'a> {
         })
     }
 
-    /// What queues may count of it.
+    /// Returns the lengths that queue limits may count.
     pub(crate) fn lengths(&self) -> Lengths {
         Lengths::of(self.properties, self.body.len(), self.dead_lettered)
     }
 
-    /// The same message, about to be stored once more.
+    /// Returns the message in the form in which it can be stored again.
     pub(crate) fn again(&self) -> NewMessage<'a> {
         NewMessage {
             exchange: self.exchange,
@@ -498,7 +511,7 @@ impl<'a> Blob<'a> {
         }
     }
 
-    /// The message as it leaves; `owner` is what the blob lies in.
+    /// Returns the view for a delivery. `owner` is the buffer that contains the blob.
     pub(crate) fn view(&self, owner: &'a Bytes) -> MessageView<'a> {
         MessageView {
             exchange: self.exchange,
@@ -526,10 +539,10 @@ fn short_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(len))
 }
 
-/// Octets that the length limits of queues may count.
+/// The bytes of a message that the length limits of queues may count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lengths {
-    /// Without the death history that a broker wrote: a message does not grow by dying.
+    /// Excludes a death history that a broker wrote, so dead-lettering does not increase the size.
     // rabbitmq: quorum queues count no annotations.
     pub(crate) properties: u32,
     pub(crate) body: u32,
@@ -548,7 +561,7 @@ impl Lengths {
     }
 }
 
-/// Where in its batch a blob lies, and what queues count of it.
+/// The position of a blob in its batch, and the lengths that queues count.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BlobPlace {
     pub(crate) at: u32,
@@ -558,7 +571,7 @@ pub(crate) struct BlobPlace {
 }
 
 impl BlobPlace {
-    /// `None` when those bytes of the batch are no blob.
+    /// Returns `None` if these bytes of the batch are not a valid blob.
     #[inline(always)]
     pub(crate) fn of(batch: &[u8], at: u32, len: u32) -> Option<Self> {
         let blob = batch.get(at as usize..)?.get(..len as usize)?;
@@ -571,7 +584,7 @@ impl BlobPlace {
     }
 }
 
-/// The lengths of a blob's properties and body, for whoever only counts: its names are not looked at.
+/// Returns the lengths of a blob's properties and body, without validating its names.
 #[inline(always)]
 pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<Lengths> {
     let (&flags, rest) = bytes.split_first()?;
@@ -586,7 +599,7 @@ pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<Lengths> {
     ))
 }
 
-/// Bytes of the messages in a batch, as `Pressure` counts them.
+/// Returns the bytes of the messages in a batch, as `WriteBacklog` counts them.
 pub(crate) fn message_bytes(payload: &[u8]) -> usize {
     let commands = Commands::of(payload).into_iter().flatten();
     commands

@@ -2,10 +2,10 @@
 
 use amqp::{Properties, PropertiesBuilder};
 
-/// The header with the keys that no consumer may see.
+/// The header with the routing keys that consumers must not see.
 pub(crate) const BLIND_COPIES: &str = "BCC";
 
-/// The property block without blind copies, which are nobody's business but the publisher's.
+/// Returns the property block without the `BCC` header, which is private to the publisher.
 pub(crate) fn without_blind_copies(properties: Properties<'_>) -> Option<Vec<u8>> {
     let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
         headers.remove(BLIND_COPIES);

@@ -1,16 +1,53 @@
-//! What a durable queue must remember beyond its live entries, so that a checkpoint is short:
-//! which entries in segments are dead, and which live ones were returned before.
+//! The checkpoint of a durable queue: its format, and the state that is kept to write the next one.
 //!
-//! A checkpoint is a floor (everything below is dead) and exceptions above it. For a queue that
-//! is consumed in order, that is two numbers whatever its depth.
+//! # Why checkpoints exist
+//!
+//! Publishes, removals and requeues are first logged in the shared journal. Before a journal file
+//! is reused, its live messages move to their queues' segments. The other commands in the file are
+//! not copied, and a segment does not record which of its messages were removed later. So the flush
+//! (`lifecycle::flush`) also writes a checkpoint for each queue that has commands in the file. It
+//! holds everything that the segments lack:
+//!
+//! - The *floor*, which is the id of the first live entry. Every lower id is removed.
+//! - The ranges of ids above the floor that are removed but still in a segment.
+//! - The delivery state of live entries that were requeued or are being dead-lettered.
+//! - The *delivery watermark*: messages up to this log index may have been delivered.
+//!
+//! For a queue that is consumed in order, that is two numbers, whatever its depth.
+//! [`CheckpointState`] is updated as the queue runs and writes the checkpoint.
+//! [`QueueCheckpoint::read`] parses it.
+//!
+//! # Recovery
+//!
+//! Storage keeps each checkpoint with the last log index that it covers, which is the end of the
+//! flushed file. Recovery loads the segments, skips the entries that the checkpoint lists as
+//! removed, and replays the journal after that index. Entry ids are derived from log positions, so
+//! a message that is both in a segment and in the journal has the same id in each and is restored
+//! once.
+//!
+//! # Why it is safe
+//!
+//! A checkpoint must never list a live message as removed. Ranges are merged only across gaps that
+//! contain no live entry. The leader of a replicated queue removes a message from memory before the
+//! removal is committed, and the other members keep the message if the leader fails.
+//! [`CheckpointState::write_with_pending`] therefore records such messages as live.
+//!
+//! Individual deliveries are not logged, so a crash loses the record of which messages consumers
+//! had. The watermark is logged ahead of the deliveries instead, and after a crash every message up
+//! to it is marked `redelivered`. This can set the flag on a message that was never delivered. A
+//! clean shutdown requeues unacked messages with their exact counts and clears the watermark.
+//! `queue::delivery_watermark` has the stricter rule for replicated queues.
+//!
+//! # Format
 //!
 //! ```text
-//! checkpoint = version u8 · floor u64 · handed out u64 · dead u32 · (first u64 · last u64) * dead
-//!            · counts u32 · (id u64 · counted (see `delivery_state`)) * counts
+//! checkpoint = version u8 · floor u64 · watermark u64
+//!            · removed u32 · (first u64 · last u64) * removed
+//!            · states u32 · (id u64 · delivery state (see `delivery_state`)) * states
 //! ```
 //!
-//! Versions 1 and 2 have dead ids in place of ranges. Version 1 has counts without standing: every
-//! message is in its line.
+//! Versions 1 and 2 list single removed ids instead of ranges. Version 1 has delivery counts
+//! without a requeue state, so all of its messages are ready.
 
 mod ranges;
 
@@ -22,34 +59,38 @@ use self::ranges::Ranges;
 use super::delivery_state::{COUNTED_BYTES, Counted};
 
 const VERSION: u8 = 3;
-/// Dead entries are told one by one.
+/// This version lists removed entries one by one.
 const VERSION_WITHOUT_RANGES: u8 = 2;
-/// And counts have no standing.
+/// This version also lacks the requeue state.
 const VERSION_WITHOUT_STANDING: u8 = 1;
 
+/// The data that a queue keeps for its next checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Entries whose bytes are in a segment and that are gone. Bounded by the live entries: joined
-    /// where nothing lives in between, pruned below the floor at every checkpoint.
+    /// Removed entries whose bytes are still in a segment. The number of ranges is bounded by the
+    /// live entries: ranges are merged across gaps without a live entry, and pruned below the floor
+    /// at every checkpoint.
     dead: Ranges,
-    /// Counts and standing of live entries that were returned or have died.
+    /// The delivery state of live entries that were requeued or are being dead-lettered.
     counted: BTreeMap<u64, Counted>,
-    /// Messages up to this log index may have been delivered: a crash forgets who had them.
+    /// Messages up to this log index may have been delivered. A crash loses the exact set.
     handed_out_index: u64,
-    /// Whether the mark was logged since the node started.
+    /// Whether a watermark was logged since the node started.
     marked: bool,
 }
 
-/// Log entries that a handed-out mark is ahead of the delivery that needed it, and the rest at
-/// which the next one is written: one mark for dozens of batches, and after a crash no more than
-/// these come back as redelivered without having been delivered.
+/// How many log entries a new watermark is ahead of the delivery that caused it. One watermark thus
+/// serves dozens of batches, and after a crash the messages of at most this many entries are marked
+/// `redelivered` without having been delivered. A replicated queue adds to that (see
+/// `queue::delivery_watermark`).
 pub(crate) const MARK_AHEAD: u64 = 64;
+/// The next watermark is logged when a delivery comes within this many log entries of the last.
 pub(crate) const MARK_REST: u64 = 32;
 
-/// A checkpoint read back.
+/// A parsed checkpoint.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    /// Everything below is dead.
+    /// All entries with a lower id are removed.
     pub(crate) floor: u64,
     pub(crate) dead: Ranges,
     pub(crate) counted: BTreeMap<u64, Counted>,
@@ -72,13 +113,13 @@ impl Ledger {
         self.counted.insert(id.0, counted);
     }
 
-    /// Live entries that were returned or have died, with how they stand.
+    /// Returns the live entries that were requeued or are being dead-lettered, with their state.
     pub(crate) fn counted(&self) -> impl Iterator<Item = (EntryId, Counted)> {
         let counted = self.counted.iter();
         counted.map(|(id, counted)| (EntryId(*id), *counted))
     }
 
-    /// What it remembers of dead entries, and nothing of live ones.
+    /// Returns a copy that has only the removed ranges.
     pub(crate) fn dead_only(&self) -> Self {
         Self {
             dead: self.dead.clone(),
@@ -86,7 +127,7 @@ impl Ledger {
         }
     }
 
-    /// Goes on from a checkpoint.
+    /// Restores the state from a checkpoint.
     pub(crate) fn resume(checkpoint: Checkpoint) -> Self {
         Self {
             dead: checkpoint.dead,
@@ -96,7 +137,8 @@ impl Ledger {
         }
     }
 
-    /// A message of this log entry is handed out. Answers the mark to be logged, when one is due.
+    /// Records the delivery of a message from this log entry. Returns a new watermark if one must
+    /// be logged.
     pub(crate) fn hand_out(&mut self, index: u64) -> Option<u64> {
         if self.marked && index + MARK_REST <= self.handed_out_index {
             return None;
@@ -106,17 +148,17 @@ impl Ledger {
         Some(self.handed_out_index)
     }
 
-    /// A mark is about to be logged.
+    /// Raises the watermark to one that is being logged.
     pub(crate) fn mark(&mut self, up_to_index: u64) {
         self.handed_out_index = self.handed_out_index.max(up_to_index);
     }
 
-    /// Whether the node has logged a mark for the queue since it started.
+    /// Returns whether the node has logged a watermark for the queue since it started.
     pub(crate) fn is_marked(&self) -> bool {
         self.marked
     }
 
-    /// A mark is read back from the log.
+    /// Applies a watermark that is replayed from the log. Zero clears it.
     pub(crate) fn restore_mark(&mut self, up_to_index: u64) {
         self.handed_out_index = match up_to_index {
             0 => 0,
@@ -124,43 +166,44 @@ impl Ledger {
         };
     }
 
-    /// The last log index whose messages may have been delivered before the restart.
+    /// Returns the last log index whose messages may have been delivered.
     pub(crate) fn handed_out_index(&self) -> u64 {
         self.handed_out_index
     }
 
-    /// An item was copied to a segment and is not wanted any more.
+    /// Records that an entry was copied to a segment but is no longer live.
     pub(crate) fn dead_in_segment(&mut self, id: EntryId) {
         self.dead.insert(id.0);
     }
 
-    /// The entry lives, whatever this node took it for: it ended here under a leadership that did not last to log it.
+    /// Marks an entry as live again. This node may have removed it as a leader that was deposed
+    /// before the removal was logged.
     pub(crate) fn lives(&mut self, id: EntryId) {
         self.dead.remove(id.0);
     }
 
-    /// Whether an entry whose bytes are in a segment is gone.
+    /// Returns whether an entry whose bytes are in a segment is removed.
     pub(crate) fn is_dead(&self, id: u64) -> bool {
         self.dead.contains(id)
     }
 
-    /// Counts and standing of a live entry, for one that comes back from a segment; `None` when it was
-    /// never handed out.
+    /// Returns the delivery state of a live entry that is loaded from a segment, or `None` if none
+    /// is recorded.
     pub(crate) fn counted_of(&self, id: u64) -> Option<Counted> {
         self.counted.get(&id).copied()
     }
 
-    /// The first live entry from this id on that was returned or has died.
+    /// Returns the first live entry at or after `from` that has a delivery state.
     pub(crate) fn next_counted(&self, from: u64) -> Option<u64> {
         self.counted.range(from..).next().map(|(id, _)| *id)
     }
 
-    /// Whether what is remembered of dead entries should be made shorter.
+    /// Returns whether there are enough removed ranges to make merging worthwhile.
     pub(crate) fn wants_joining(&self) -> bool {
         self.dead.wants_joining()
     }
 
-    /// Makes it shorter; `next_live` answers the first live entry at or after an id.
+    /// Merges the removed ranges. `next_live` returns the first live entry at or after an id.
     pub(crate) fn join(&mut self, next_live: impl FnMut(u64) -> Option<u64>) {
         self.dead.join(next_live);
     }
@@ -170,7 +213,8 @@ impl Ledger {
         self.write_sparing(floor, Vec::new(), out);
     }
 
-    /// The same where the ends of some entries, from first to last each, are not committed: it says that they live.
+    /// Like `write`, but records the entries in `open` as live. These are inclusive ranges of ids
+    /// whose removal is not yet committed.
     pub(crate) fn write_sparing(
         &mut self,
         floor: u64,
@@ -199,7 +243,7 @@ impl Ledger {
 }
 
 impl Checkpoint {
-    /// Reads a checkpoint; `None` when it is not one of ours.
+    /// Parses a checkpoint. Returns `None` if it is damaged or has an unknown version.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let (&version, rest) = bytes.split_first()?;
         let (dead_bytes, counted_bytes) = match version {
@@ -228,7 +272,7 @@ impl Checkpoint {
             };
             Some((id(at), counted))
         });
-        // The first and the last of a range, or one id that is both.
+        // Each chunk holds the first and last id of a range or, in older versions, a single id.
         let dead_ranges = dead
             .chunks_exact(dead_bytes)
             .map(|chunk| (id(&chunk[..8]), id(&chunk[dead_bytes - 8..])))
@@ -241,7 +285,7 @@ impl Checkpoint {
         })
     }
 
-    /// Whether the entry was gone when the checkpoint was taken.
+    /// Returns whether the entry was removed when the checkpoint was written.
     pub(crate) fn is_dead(&self, id: u64) -> bool {
         id < self.floor || self.dead.contains(id)
     }

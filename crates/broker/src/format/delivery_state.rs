@@ -1,28 +1,29 @@
-//! How a message stands in its queue that was handed out before: its counts, and what it waits for.
-//! The form that records and checkpoints have in common.
+//! The state of a message that is back in its queue after a delivery, or is being dead-lettered:
+//! its delivery counts and what it waits for. Batches and checkpoints use the same encoding.
 //!
 //! ```text
-//! counted  = delivery_count u32 · acquired_count u32 · standing
-//! standing = kind u8 (0 in its line · 1 held back · 2 dead) · value u64 (until, ms · reason · 0)
+//! delivery state = delivery_count u32 · acquired_count u32 · requeue state
+//! requeue state  = kind u8 (0 ready · 1 delayed · 2 dead letter pending)
+//!                · value u64 (0 · until, ms · reason)
 //! ```
 
 use broker_core::Timestamp;
 use broker_core::dead_letter::DeathReason;
 use broker_core::queue::{EntryId, Handle, QueueMachine};
 
-/// What a message that was handed out before waits for.
+/// What a requeued or dead-lettered message waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// A consumer.
+    /// Ready for delivery.
     #[default]
     InLine,
-    /// This moment.
+    /// Not deliverable until this time (delayed retry).
     HeldBack(Timestamp),
-    /// The targets of its dead letter.
+    /// Kept until all targets have confirmed its dead letter.
     Dead(DeathReason),
 }
 
-/// Counts and standing.
+/// A message's delivery counts and requeue state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counted {
     pub(crate) delivery_count: u32,
@@ -30,7 +31,7 @@ pub(crate) struct Counted {
     pub(crate) standing: Standing,
 }
 
-/// Bytes of the stored form.
+/// The encoded size of a [`DeliveryState`].
 pub(crate) const COUNTED_BYTES: usize = 17;
 
 const IN_LINE: u8 = 0;
@@ -60,7 +61,7 @@ impl Counted {
         out.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// Reads the stored form; `None` when it is not one of ours.
+    /// Decodes a delivery state. Returns `None` if the bytes are not a valid one.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let (delivery, rest) = bytes.split_first_chunk::<4>()?;
         let (acquired, rest) = rest.split_first_chunk::<4>()?;
@@ -80,7 +81,7 @@ impl Counted {
         })
     }
 
-    /// Puts a message of a queue where it stood. Answers whether it is there.
+    /// Applies this state to an entry of `machine`. Returns whether the entry exists.
     pub(crate) fn restore<C: Handle>(&self, machine: &mut QueueMachine<C>, id: EntryId) -> bool {
         let (delivered, acquired) = (self.delivery_count, self.acquired_count);
         match self.standing {

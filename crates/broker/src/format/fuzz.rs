@@ -46,7 +46,8 @@ pub(crate) fn read_batch(batch: &[u8]) -> bool {
     is_valid
 }
 
-/// The leader has a faster way over similar publishes. It must number them as its followers do.
+/// Reads the blobs with the leader's fast path for similar publishes, which must number them as the
+/// followers do.
 fn blobs_as_the_leader_finds_them(batch: &[u8]) -> Vec<(u32, u32)> {
     let mut commands = Commands::of(batch).expect("the caller has checked the version");
     let mut blobs = Vec::new();

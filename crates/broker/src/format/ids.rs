@@ -1,28 +1,28 @@
-//! The arithmetic of ids: of queue entries, journal streams and stores.
+//! Computes the ids of queue entries, journal streams and stores.
 
 use broker_core::queue::EntryId;
 use storage::{StoreId, StreamId};
 
-/// Bits of an entry id that number the publishes of one batch: four million, more than fit into
-/// the staged bytes of a node.
+/// The low bits of an entry id, which number the publishes of one batch. They allow four million,
+/// which is more than fit into a node's staged bytes.
 const ORDINAL_BITS: u32 = 22;
 
 /// The highest entry id that another node may name. Adding to it cannot overflow.
 pub(crate) const ENTRY_ID_MAX: u64 = u64::MAX - (1 << ORDINAL_BITS);
 
-/// The id of the `ordinal`-th publish of a log entry: increasing along the log, the same on every
-/// member and after every restart.
+/// Returns the id of the `ordinal`-th publish in a log entry. Ids increase along the log, and are
+/// the same on every member and after every restart.
 pub(crate) fn entry_id(index: u64, ordinal: usize) -> EntryId {
     EntryId(index << ORDINAL_BITS | ordinal as u64)
 }
 
-/// First id that entries after the log entry `index` can have.
+/// Returns the lowest id that a message after the log entry `index` can have.
 pub(crate) fn first_id_after(index: u64) -> u64 {
     // The index of a delivery watermark may come from another node.
     index.saturating_add(1).saturating_mul(1 << ORDINAL_BITS)
 }
 
-/// The log entry that an id comes from.
+/// Returns the index of the log entry that contains the message.
 pub(crate) fn index_of(id: EntryId) -> u64 {
     id.0 >> ORDINAL_BITS
 }
@@ -31,28 +31,28 @@ pub(crate) fn ordinal(id: EntryId) -> usize {
     (id.0 & ((1 << ORDINAL_BITS) - 1)) as usize
 }
 
-/// Stream of the metadata group.
+/// The journal stream of the metadata group.
 pub(crate) const METADATA_STREAM: StreamId = StreamId(0);
 
-/// The journal stream of a group.
+/// Returns the journal stream of a group.
 pub(crate) fn stream_of(group: u32) -> StreamId {
     StreamId(group + 1)
 }
 
-/// The group whose stream this is.
+/// Returns the group that writes this stream, or `None` for the metadata stream.
 pub(crate) fn group_of(stream: StreamId) -> Option<u32> {
     stream.0.checked_sub(1)
 }
 
-/// The store of the metadata; queue ids never get there.
+/// The store of the metadata. Queue ids never reach this value.
 pub(crate) const METADATA_STORE: StoreId = StoreId(u64::MAX);
 
-/// Store of a group's own state.
+/// Returns the store for a replica group's own state.
 pub(crate) fn control_store(stream: StreamId) -> StoreId {
     StoreId(u64::MAX - 1 - u64::from(stream.0))
 }
 
-/// The group whose state the store holds.
+/// The inverse of `control_store`. Returns `None` for other stores.
 pub(crate) fn stream_of_control(store: StoreId) -> Option<StreamId> {
     let stream = (u64::MAX - 1).checked_sub(store.0)?;
     let stream = u32::try_from(stream).ok()?;

@@ -1,5 +1,8 @@
-//! What each journal file in use holds: which queues have commands in it, and how far each
-//! stream's log goes in it. Kept from the time a batch is applied until its file is recycled.
+//! Tracks the contents of each journal file in use: the stores that have commands in it, and the
+//! range of log indexes of each stream.
+//!
+//! A file's summary is kept from the time a batch in it is applied until the file is recycled. The
+//! flush uses it to decide which queues to copy and checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +15,13 @@ use super::ids::{METADATA_STORE, stream_of_control};
 
 #[derive(Debug, Default)]
 pub(crate) struct Files {
-    /// Bounded by the journal's number of files.
+    /// Bounded by the number of journal files.
     notes: Mutex<BTreeMap<FileId, Notes>>,
-    /// The file that is being flushed: it was asked about last.
+    /// Includes the file that is being flushed, which is the last one passed to `begin_flush`.
     flushing: Mutex<FlushedUpTo>,
 }
 
-/// How far the logs go in the files that are flushed or being flushed.
+/// The last index of each stream in the files that are flushed or being flushed.
 #[derive(Debug, Default)]
 struct FlushedUpTo {
     indexes: BTreeMap<StreamId, u64>,
@@ -27,12 +30,12 @@ struct FlushedUpTo {
 #[derive(Debug, Default)]
 struct Notes {
     stores: FxHashSet<u64>,
-    /// First and last index of each stream in the file.
+    /// The first and last index of each stream in the file.
     indexes: BTreeMap<StreamId, (u64, u64)>,
 }
 
 impl Files {
-    /// A batch at this place has commands for the queue.
+    /// Records that the batch at this position has commands for the queue.
     pub(crate) fn note(&self, at: Option<Position>, stream: StreamId, index: u64, queue: QueueId) {
         self.note_store(at, stream, index, StoreId(queue.0));
     }
@@ -53,8 +56,9 @@ impl Files {
         *last = (*last).max(index);
     }
 
-    /// The log of a replicated stream ends with this index. What files hold beyond it is void: the same indexes will
-    /// be given to entries in later files, which a flush of these must not vouch for.
+    /// Records that a replicated log was truncated after `last_index`. The later indexes will be
+    /// reused for entries in later files, so a flush of the existing files must not claim to cover
+    /// them.
     pub(crate) fn truncate(&self, stream: StreamId, last_index: u64) {
         for notes in self.notes.lock().values_mut() {
             if let Some((_, last)) = notes.indexes.get_mut(&stream) {
@@ -63,7 +67,7 @@ impl Files {
         }
     }
 
-    /// Of the queues with commands in the file, the one that was declared last.
+    /// Returns the most recently declared queue that has commands in the file.
     pub(crate) fn newest_queue(&self, file: FileId) -> Option<QueueId> {
         let notes = self.notes.lock();
         let stores = notes.get(&file)?.stores.iter().copied().map(StoreId);
@@ -72,7 +76,8 @@ impl Files {
         queues.map(|store| QueueId(store.0)).max()
     }
 
-    /// The file is being flushed: the stores with commands in it, by their numbers.
+    /// Records that the file is being flushed. Returns the stores with commands in it, sorted by
+    /// id.
     pub(crate) fn flushing(&self, file: FileId) -> Vec<StoreId> {
         let notes = self.notes.lock();
         let Some(notes) = notes.get(&file) else {
@@ -88,7 +93,7 @@ impl Files {
         stores
     }
 
-    /// The last index of the stream in the files flushed so far, the current one included.
+    /// Returns the stream's last index in the files flushed so far, including the current one.
     pub(crate) fn flushed(&self, stream: StreamId) -> u64 {
         self.flushing
             .lock()
@@ -98,12 +103,12 @@ impl Files {
             .unwrap_or(0)
     }
 
-    /// First and last index of a stream in the file.
+    /// Returns the first and last index of a stream in the file.
     pub(crate) fn indexes(&self, file: FileId, stream: StreamId) -> Option<(u64, u64)> {
         self.notes.lock().get(&file)?.indexes.get(&stream).copied()
     }
 
-    /// Whether no journal file holds a record that a queue or the metadata depends on.
+    /// Returns whether no journal file holds a record that a queue or the metadata depends on.
     pub(crate) fn is_empty(&self) -> bool {
         self.notes.lock().is_empty()
     }

@@ -1,4 +1,5 @@
-//! Where the bytes of a queued message are: in a batch in memory, or in a segment on disk.
+//! References to the bytes of queued messages, which are in a batch in memory or in a segment on
+//! disk.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -9,25 +10,28 @@ use storage::{FileId, Location, Position, Tier};
 
 use super::batch::Blob;
 
-/// A batch in memory: the journal's own bytes, shared with everyone who delivers from them.
+/// A batch in memory. The journal and all deliveries share the same bytes.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) bytes: Bytes,
-    /// Where the bytes lie in the journal; nowhere if the batch is not logged.
+    /// The batch's position in the journal, or `None` if it is not logged.
     pub(crate) at: Option<Position>,
-    /// Messages that several queues share, by where they lie, with how many queues have them in
-    /// memory. In the order of the batch; mostly there are none.
+    /// For each message that several queues share: its offset, and the number of queues that have
+    /// it in memory. Sorted by offset, and usually empty.
     pub(crate) shared: Box<[(u32, AtomicU32)]>,
 }
 
 impl Batch {
-    /// Where in its journal file the message at this place begins.
+    /// Converts an offset in the batch to an offset in its journal file.
     pub(crate) fn offset_in_file(&self, at: u32) -> Option<u32> {
         self.at?.offset.checked_add(at)
     }
 
-    /// How many queues have the message in memory; `None` for one that only one queue can have.
-    /// Messages come and go in their order, so the one at `next` is tried first, and `next` is moved behind it.
+    /// Returns the number of queues that have the message at offset `at` in memory, or `None` if
+    /// the message is not shared.
+    ///
+    /// Messages are usually added and removed in order, so the index `next` is tried first. It is
+    /// then advanced past the match.
     #[inline]
     pub(crate) fn shared(&self, at: u32, next: &mut u32) -> Option<&AtomicU32> {
         if self.shared.is_empty() {
@@ -42,23 +46,23 @@ impl Batch {
     }
 }
 
-/// The handle that the queue machine carries for each message.
+/// The handle that the queue's state machine stores for each message.
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
-    /// The blob lies in a batch in memory.
+    /// The blob is in a batch in memory.
     Resident {
         batch: Arc<Batch>,
         at: u32,
         len: u32,
     },
-    /// The blob lies in a segment.
+    /// The blob is in a durable segment.
     Stored(Location),
-    /// The blob was paged out: it lies in a segment that does not outlive the process.
+    /// The blob was paged out to a segment that does not survive a restart.
     Paged(Location),
 }
 
 impl Content {
-    /// Whether a restart would find the message: its end must then be logged as well.
+    /// Returns whether a restart would recover the message. If so, its removal must be logged too.
     pub(crate) fn is_logged(&self) -> bool {
         match self {
             Content::Resident { batch, .. } => batch.at.is_some(),
@@ -67,7 +71,7 @@ impl Content {
         }
     }
 
-    /// Bytes of the blob in memory.
+    /// Returns the bytes that the blob takes in memory.
     pub(crate) fn resident_len(&self) -> u64 {
         match self {
             Content::Resident { len, .. } => u64::from(*len),
@@ -75,7 +79,7 @@ impl Content {
         }
     }
 
-    /// The journal file that the blob lies in.
+    /// Returns the journal file that contains a resident blob.
     pub(crate) fn file(&self) -> Option<FileId> {
         match self {
             Content::Resident { batch, .. } => batch.at.map(|record| record.file),
@@ -83,7 +87,7 @@ impl Content {
         }
     }
 
-    /// Where in the segments the blob lies.
+    /// Returns the blob's tier and location if it is in a segment.
     pub(crate) fn place(&self) -> Option<(Tier, &Location)> {
         match self {
             Content::Resident { .. } => None,
@@ -92,7 +96,8 @@ impl Content {
         }
     }
 
-    /// The same with the blob copied out of its batch.
+    /// Returns a reference to a copy of the blob, which does not keep the rest of its batch in
+    /// memory.
     pub(crate) fn detached(&self) -> Self {
         let Content::Resident { batch, at, len } = self else {
             return self.clone();
@@ -114,11 +119,11 @@ impl Content {
     }
 }
 
-/// Bit of a segment's number that says of a handle at rest that it was `Paged`; no store comes to so many
+/// In a packed handle, this bit of the segment number marks `Paged`. No store has that many
 /// segments.
 const PAGED_BIT: u32 = 1 << 31;
 
-/// What a `Stored` handle is put down to.
+/// Returns the packed form of a `Stored` handle.
 pub(crate) fn stored_at_rest(place: Location) -> Location {
     debug_assert!(place.segment < PAGED_BIT);
     place
@@ -150,7 +155,7 @@ impl Handle for Content {
     }
 }
 
-/// A blob in memory, ready to be looked at.
+/// A blob that is available in memory.
 #[derive(Clone, Debug)]
 pub(crate) struct LoadedBlob {
     owner: Bytes,
@@ -172,22 +177,22 @@ impl LoadedBlob {
         Self { owner, at: 0, len }
     }
 
-    /// What the blob lies in.
+    /// Returns the buffer that contains the blob.
     pub(crate) fn owner(&self) -> &Bytes {
         &self.owner
     }
 
-    /// The parts; `None` when the stored bytes are damaged.
+    /// Parses the blob. Returns `None` if the stored bytes are damaged.
     pub(crate) fn blob(&self) -> Option<Blob<'_>> {
         Blob::parse(self.slice()?)
     }
 
-    /// The blob's bytes where they lie.
+    /// Returns the blob's bytes as a slice of the buffer.
     pub(crate) fn slice(&self) -> Option<&[u8]> {
         self.owner.get(self.at..self.at + self.len)
     }
 
-    /// The blob's bytes alone, sharing memory with their owner.
+    /// Returns the blob's bytes without copying them. They share the buffer's memory.
     pub(crate) fn bytes(&self) -> Bytes {
         self.owner.slice(self.at..self.at + self.len)
     }

@@ -1,7 +1,7 @@
-//! Which messages of a batch go into which queue. Neighbours mostly go to the same queues, so each queue gets ranges:
-//! a message is noted once, however many queues it has.
+//! Groups the messages of a batch by target queue.
 //!
-//! Knows queues by number; not what becomes of a message in them.
+//! Consecutive messages usually have the same targets, so each queue gets ranges of messages. A
+//! message is stored once, however many queues it has.
 
 use std::ops::Range;
 
@@ -9,11 +9,11 @@ use broker_core::in_place;
 
 use super::batch::Ids;
 
-/// Messages in the order of their batch.
+/// The messages of a batch in order, and the ranges of them that each queue receives.
 pub(crate) struct Placements<'a, M> {
     messages: Vec<M>,
     ranges: Vec<(u64, Range<usize>)>,
-    /// Where the last messages go, which are in no range yet.
+    /// The targets of the latest messages, which are not in a range yet.
     targets: Ids<'a>,
     ranged: usize,
 }
@@ -46,7 +46,7 @@ impl<'a, M> Placements<'a, M> {
         self.ranges.extend(each);
     }
 
-    /// Each queue once, with its messages in their order.
+    /// Returns each queue once, with its messages in batch order.
     pub(crate) fn by_queue(
         &mut self,
     ) -> impl Iterator<Item = (u64, impl DoubleEndedIterator<Item = &M> + Clone)> {

@@ -20,7 +20,7 @@ pub struct RoutingKey<'a> {
 }
 
 impl<'a> RoutingKey<'a> {
-    /// The key with these bytes.
+    /// Creates a key from raw bytes.
     #[must_use]
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self {
@@ -29,7 +29,7 @@ impl<'a> RoutingKey<'a> {
         }
     }
 
-    /// The key with these bytes, to be stored in the `escaped` form if one is given.
+    /// Creates a key from raw bytes. If `escaped` is given, the key is stored in that form.
     #[inline]
     pub(crate) fn with_escaped(bytes: &'a [u8], escaped: Option<&'a str>) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl<'a> RoutingKey<'a> {
         }
     }
 
-    /// The bytes that the message was published with.
+    /// Returns the bytes that the message was published with.
     #[inline]
     #[must_use]
     pub fn bytes(&self) -> Cow<'a, [u8]> {
@@ -48,8 +48,8 @@ impl<'a> RoutingKey<'a> {
         }
     }
 
-    /// The bytes of a key in the newest `x-death` entry of this key's message. Whoever stored the
-    /// message wrote both in the same form.
+    /// Decodes a routing key from the newest `x-death` entry of this key's message. The node that
+    /// stored the message wrote both keys in the same form.
     #[must_use]
     pub fn bytes_of_last_death<'k>(&self, recorded: &'k [u8]) -> Cow<'k, [u8]> {
         match self.is_escaped {
@@ -58,7 +58,8 @@ impl<'a> RoutingKey<'a> {
         }
     }
 
-    /// Whether both refer to the same memory. Equal keys in different places are not identical.
+    /// Returns whether both keys refer to the same memory. Equal keys at different addresses are
+    /// not identical.
     #[inline]
     #[must_use]
     pub fn is_identical(&self, other: &Self) -> bool {
@@ -66,14 +67,14 @@ impl<'a> RoutingKey<'a> {
     }
 }
 
-/// Whether the escaped form of a key is the key itself.
+/// Returns whether the escaped form of a key is the key itself.
 #[inline]
 pub(crate) fn needs_no_escape(key: &[u8]) -> bool {
     let has_no_escape = |text: &str| text.chars().all(|one| escaped_byte(one).is_none());
     key.is_ascii() || str::from_utf8(key).is_ok_and(has_no_escape)
 }
 
-/// The escaped form of a key. It can be three times as long.
+/// Returns the escaped form of a key, which can be three times as long.
 #[cold]
 pub(crate) fn escape(key: &[u8]) -> String {
     let mut text = String::with_capacity(key.len());
@@ -113,7 +114,8 @@ fn escaped_byte(character: char) -> Option<u8> {
     u8::try_from(u32::from(character).checked_sub(FIRST_ESCAPE)?).ok()
 }
 
-/// Cuts a key that the broker chose to the length that AMQP can carry. Text stays valid text.
+/// Truncates a key that the broker generated to the length that AMQP allows. Valid UTF-8 stays
+/// valid.
 pub(crate) fn truncated(key: &[u8]) -> &[u8] {
     if key.len() <= SHORT_STRING_BYTES_MAX {
         return key;

@@ -1,16 +1,17 @@
-//! A set of ids as ranges: a queue that is consumed in order needs one, whatever its depth.
+//! A set of removed entry ids, stored as ranges. A queue that is consumed in order needs one range,
+//! whatever its depth.
 //!
-//! A range says of every id in it that its message is gone, also of ids that never were. So ranges may
-//! be joined wherever nothing lives in between. Knows numbers only.
+//! A range may include ids that were never assigned. Two ranges can therefore be merged whenever no
+//! live entry lies between them.
 
 use std::collections::BTreeMap;
 
-/// Ranges beyond those that the last joining left, at which joining is worth its while again.
+/// Merging is due when the ranges exceed twice the result of the last merge by this number.
 const UNJOINED_MAX: usize = 4_096;
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Ranges {
-    /// First id to last id.
+    /// Maps the first id of each range to its last id.
     ranges: BTreeMap<u64, u64>,
     joined: usize,
 }
@@ -29,7 +30,7 @@ impl Ranges {
                 self.ranges.insert(id, id);
             }
         }
-        // Consumers ack in any order: the gap may have closed.
+        // Consumers ack in any order, so this id may have closed the gap to the next range.
         if let Some(end) = id.checked_add(1).and_then(|next| self.ranges.remove(&next)) {
             self.ranges.insert(first, end);
         }
@@ -58,7 +59,7 @@ impl Ranges {
         self.ranges.iter().map(|(first, last)| (*first, *last))
     }
 
-    /// Forgets all ids below the floor.
+    /// Removes all ids below `floor`.
     pub(crate) fn forget_below(&mut self, floor: u64) {
         let kept = self.ranges.split_off(&floor);
         let across = self.ranges.last_key_value().map(|(_, last)| *last);
@@ -68,13 +69,14 @@ impl Ranges {
         }
     }
 
-    /// Whether there are many ranges that were never tried to be joined.
+    /// Returns whether many ranges were added since the last merge.
     pub(crate) fn wants_joining(&self) -> bool {
         self.ranges.len() > 2 * self.joined + UNJOINED_MAX
     }
 
-    /// Joins ranges between which nothing lives; `next_live` answers the first live id at or after one.
-    /// Afterwards there are no more ranges than live messages, and one.
+    /// Merges ranges that have no live entry between them. `next_live` returns the first live id at
+    /// or after its argument. Afterwards there is at most one more range than there are live
+    /// entries.
     pub(crate) fn join(&mut self, mut next_live: impl FnMut(u64) -> Option<u64>) {
         let mut joined: Vec<(u64, u64)> = Vec::new();
         let mut live = 0;
@@ -98,7 +100,7 @@ impl Ranges {
     }
 }
 
-/// What is left of ranges without others; both in order.
+/// Returns `ranges` minus `others`. Both must be sorted.
 pub(super) fn without(
     ranges: impl Iterator<Item = (u64, u64)>,
     mut others: &[(u64, u64)],
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn joining_leaves_no_more_ranges_than_live_ids_and_one() {
-        // Ids with gaps, as batches leave them; every hundredth lives.
+        // Ids with gaps, as batches produce them. Every hundredth is live.
         let ids: Vec<u64> = (0..1_000).map(|n| n * 7 + 3).collect();
         let live: BTreeSet<u64> = ids.iter().copied().step_by(100).collect();
         let mut ranges = Ranges::default();
