@@ -1,5 +1,7 @@
-//! Alarms of the whole node: memory in use above its watermark, free disk space below its limit.
-//! While one lasts, publishers wait; whoever only publishes is not read.
+//! Node-wide resource alarms: memory use above the watermark, or free disk space below the limit.
+//!
+//! During an alarm, publishes are parked, and connections that only publish are not read. An alarm
+//! on any node of a cluster blocks the publishers of all nodes.
 // rabbitmq: alarms
 
 use std::collections::BTreeMap;
@@ -12,30 +14,30 @@ use crate::base::clock;
 
 const MEMORY: u8 = 1;
 const DISK: u8 = 2;
-/// The producers' part of the memory stays full whatever single queues are held for.
+/// The producers' memory stays full although the publishers of the largest queues are held.
 const POOL: u8 = 4;
-/// Raised by an operator, whatever there is.
+/// An operator raised the alarm, regardless of the actual use.
 const MEMORY_DRILL: u8 = 8;
 const DISK_DRILL: u8 = 16;
-/// Another node is short of it.
+/// Another node has the alarm.
 const MEMORY_ELSEWHERE: u8 = 32;
 const DISK_ELSEWHERE: u8 = 64;
 const SHORT_OF_MEMORY: u8 = MEMORY | POOL | MEMORY_DRILL;
 const SHORT_OF_DISK: u8 = DISK | DISK_DRILL;
 
-/// No limit of memory.
+/// The value of the memory limit when there is none.
 const NONE: u64 = u64::MAX;
 
-/// Which alarms last, and the limits that raise them.
+/// The active alarms, and the limits that raise them.
 #[derive(Debug)]
 pub(crate) struct Alarms {
     raised: AtomicU8,
-    /// When the last of them ended.
+    /// When the last alarm was cleared.
     over_since_ms: AtomicU64,
     memory_limit_bytes: AtomicU64,
     disk_free_limit_bytes: AtomicU64,
     memory_used_bytes: AtomicU64,
-    /// Other nodes that are short of memory, and of disk space.
+    /// The alarms of other nodes by node number, as (memory, disk).
     elsewhere: Mutex<BTreeMap<u64, (bool, bool)>>,
 }
 
@@ -55,7 +57,7 @@ impl Alarms {
         self.raised.load(Ordering::Relaxed) != 0
     }
 
-    /// Since when there is none.
+    /// Returns when the last alarm was cleared.
     pub(crate) fn over_since(&self) -> Timestamp {
         Timestamp(self.over_since_ms.load(Ordering::Relaxed))
     }
@@ -68,12 +70,12 @@ impl Alarms {
         self.raised.load(Ordering::Relaxed) & SHORT_OF_DISK != 0
     }
 
-    /// Whether this node is short of memory, and of disk space.
+    /// Returns this node's own alarms as (memory, disk).
     pub(crate) fn own(&self) -> (bool, bool) {
         (self.is_low_on_memory(), self.is_low_on_disk())
     }
 
-    /// What is short, in the words of `connection.blocked`.
+    /// Returns the reason for `connection.blocked`, or `None` if there is no alarm.
     // rabbitmq: the reason of connection.blocked, disk first
     pub(crate) fn reason(&self) -> Option<&'static str> {
         let raised = self.raised.load(Ordering::Relaxed);
@@ -105,12 +107,12 @@ impl Alarms {
         self.disk_free_limit_bytes.load(Ordering::Relaxed)
     }
 
-    /// Memory in use at the last look.
+    /// Returns the resident memory of the process at the last check.
     pub(crate) fn memory_used(&self) -> u64 {
         self.memory_used_bytes.load(Ordering::Relaxed)
     }
 
-    /// Looks at the memory of the process.
+    /// Measures the resident memory of the process, and sets or clears the memory alarm.
     pub(crate) fn look_at_memory(&self) {
         let Some(used_bytes) = platform::resident_bytes() else {
             return;
@@ -132,12 +134,12 @@ impl Alarms {
         }
     }
 
-    /// The disk is almost full, or not any more. Answers whether that is news.
+    /// Sets or clears the disk alarm. Returns whether it changed.
     pub(crate) fn set_low_on_disk(&self, low: bool) -> bool {
         self.set(DISK, low)
     }
 
-    /// Answers whether it was otherwise before.
+    /// Sets or clears one alarm bit. Returns whether it changed.
     fn set(&self, alarm: u8, raised: bool) -> bool {
         let before = match raised {
             true => self.raised.fetch_or(alarm, Ordering::Relaxed),
@@ -149,7 +151,7 @@ impl Alarms {
         (before & alarm != 0) != raised
     }
 
-    /// Another node says what it is short of. Answers whether that is news.
+    /// Records the alarms that another node reports. Returns whether they changed.
     pub(crate) fn set_elsewhere(&self, node: u64, memory: bool, disk: bool) -> bool {
         let mut elsewhere = self.elsewhere.lock();
         let before = match memory || disk {
@@ -164,7 +166,7 @@ impl Alarms {
         before.unwrap_or_default() != (memory, disk)
     }
 
-    /// Other nodes with what they are short of: memory, disk space.
+    /// Returns the other nodes that have alarms, each with (memory, disk).
     pub(crate) fn elsewhere(&self) -> Vec<(u64, (bool, bool))> {
         let elsewhere = self.elsewhere.lock();
         elsewhere
@@ -173,7 +175,7 @@ impl Alarms {
             .collect()
     }
 
-    /// An operator raises alarms or ends those that an operator raised; `None` leaves one as it is.
+    /// Raises or clears an operator's manual alarms. `None` leaves an alarm unchanged.
     pub(crate) fn drill(&self, memory: Option<bool>, disk: Option<bool>) {
         for (alarm, raised) in [(MEMORY_DRILL, memory), (DISK_DRILL, disk)] {
             if let Some(raised) = raised {
@@ -182,7 +184,7 @@ impl Alarms {
         }
     }
 
-    /// The producers' part of the memory is full for good, or not any more.
+    /// Sets or clears the alarm for producers' memory that stays full.
     pub(crate) fn set_pool_full(&self, full: bool) {
         match (self.set(POOL, full), full) {
             (true, true) => tracing::warn!(

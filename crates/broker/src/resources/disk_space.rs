@@ -1,7 +1,8 @@
-//! Whether there is room on the disk of the data directory, and how long it will last.
+//! Monitors the free space of the data directory's file system, and forecasts how long it will
+//! last.
 //!
-//! Below the limit and its reserve the disk's alarm holds publishers; the reserve is for what makes room again: acks,
-//! and the flush of what is in the journal. Knows bytes and times; not what is stored.
+//! The disk alarm blocks publishers when the free space falls below the limit plus a reserve. The
+//! reserve is for the writes that free space again: acks, and flushing the journal.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,21 +13,21 @@ use storage::{Storage, StorageError};
 
 use super::alarm::Alarms;
 
-/// Kept free beyond the limit for acks, which need room before they give any.
+/// Space that is kept free above the limit. Acks must be written before they free any space.
 pub const RESERVE_FOR_ACKS_BYTES: u64 = 64 << 20;
 
 const SAMPLE_EVERY_MS: u64 = 1_000;
-/// Samples kept: five minutes.
+/// The number of samples kept, which covers five minutes.
 const SAMPLES_MAX: usize = 300;
 
-/// How the use of the disk goes on if it goes on as it did in the last minutes.
+/// A linear forecast of disk usage, based on the last few minutes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Forecast {
-    /// Bytes that storage took in a second on the average; negative when it shrinks.
+    /// Average growth of the stored data in bytes per second. Negative if it shrinks.
     pub growth_bytes_per_s: i64,
-    /// Seconds until publishers are held; `None` when it does not come to that.
+    /// Seconds until the disk alarm blocks publishers, or `None` if usage is not growing.
     pub full_in_s: Option<u64>,
-    /// Over how many seconds it was watched.
+    /// The length of the observed period in seconds.
     pub watched_s: u64,
 }
 
@@ -43,15 +44,16 @@ struct Sample {
 }
 
 impl DiskSpace {
-    /// Bytes free at the last look.
+    /// Returns the free bytes at the last check.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Measures the free space, and sets or clears the disk alarm. Returns whether the alarm changed.
+    /// Measures the free space, and sets or clears the disk alarm. Returns whether the alarm
+    /// changed.
     ///
     /// # Errors
-    /// The data directory is gone: what is written now goes to files that nobody will find.
+    /// The data directory no longer exists, so further writes would go to unlinked files.
     pub(crate) fn check(&self, storage: &Storage, alarms: &Alarms) -> Result<bool, StorageError> {
         match storage.free_bytes() {
             Ok(free_bytes) => Ok(self.found(storage, alarms, free_bytes)),
@@ -95,7 +97,7 @@ impl DiskSpace {
         true
     }
 
-    /// Notes the disk usage for the forecast, at most once a second.
+    /// Records the disk usage for the forecast, at most once a second.
     pub(crate) fn sample(&self, storage: &Storage, now: Timestamp) {
         let mut samples = self.samples.lock();
         let last = samples.back().map(|sample| sample.at);
@@ -112,7 +114,7 @@ impl DiskSpace {
         }
     }
 
-    /// From what was seen in the last minutes; `None` when that is too little.
+    /// Returns a forecast from the recent samples, or `None` if there are too few.
     pub(crate) fn forecast(&self, limit_bytes: u64) -> Option<Forecast> {
         let samples = self.samples.lock();
         let (first, last) = (*samples.front()?, *samples.back()?);

@@ -1,10 +1,23 @@
-//! The memory tree of the node: what publishers and consumers take, by vhost and by queue.
+//! Memory accounting: a tree of meters that shows what producers and consumers use, by vhost.
 //!
-//! A queue counts what it keeps in memory under its own lock and tells the tree once a turn. A body
-//! that several queues share is told once, and counted in full by each of them. What is handed out
-//! is the consumers'; the rest, what waits with its publishers and what is being received are the
-//! producers'.
-// ActiveMQ: system usage, with a part for each side
+//! ```text
+//! root
+//! ├── producers
+//! │   ├── parked, ingest   (each with one meter per connection)
+//! │   ├── transactions
+//! │   └── one per vhost    (own and shared bodies)
+//! └── consumers
+//! ```
+//!
+//! Unacked messages count for the consumers. Other queued messages, parked messages and partially
+//! received ones count for the producers. A *pool* ([`MemoryPool`]) is a meter at whose limit
+//! publishers are held: the root, the producers or a vhost.
+//!
+//! Each queue counts its resident messages under its own lock ([`QueueMemory`]) and reports to the
+//! [`MemoryTree`] once per turn. A body that several queues share is counted in full by each of
+//! them, but only once in the tree. `engine::memory_monitor` checks the pools four times a second.
+//! While one is almost full, publishers also check before each publish.
+// ActiveMQ: system usage, split between producers and consumers
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,21 +31,22 @@ use parking_lot::Mutex;
 use crate::base::limits::{BUFFER_PART, BUFFER_SHARE_BYTES};
 use crate::format::message_ref::{Batch, Content};
 
-/// What an entry takes beside its message: its place in the queue's table.
+/// The memory that an entry takes in its queue's table, in addition to its message.
 pub(crate) const ENTRY_BYTES: u64 = 64;
 
-/// The part of the limit from which on a message is large.
+/// A message is large if it takes at least the memory limit divided by this.
 const LARGE_PART: u64 = 64;
 
-/// A part of the memory that publishers are held at, and how it stands.
+/// A meter at whose limit publishers are held, and its current state.
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub(crate) meter: Arc<Meter>,
-    /// What a queue may keep of it while it is full or almost full.
+    /// The bytes that one queue may use while the pool is full or almost full.
     share_bytes: AtomicU64,
-    /// A publisher was told to wait for it since it was looked at.
+    /// Whether the pool has refused a publish since the last check.
     refused: AtomicBool,
-    /// Since when it is full, and whether holding the guilty queues' publishers did not help.
+    /// Since when the pool is full, and whether holding the publishers of the queues over their
+    /// share failed to help.
     standing: Mutex<(Option<Timestamp>, bool)>,
 }
 
@@ -46,14 +60,14 @@ impl Pool {
         }
     }
 
-    /// Whether nine tenths of the limit are used.
+    /// Returns whether at least 90 % of the limit is used.
     pub(crate) fn is_almost_full(&self) -> bool {
         let limit = self.meter.limit();
         limit.is_some_and(|limit| self.meter.used() >= limit / 10 * 9)
     }
 
-    /// Whether a queue that keeps so many bytes is guilty of its being full. Until the queues were
-    /// looked at, one with half of it is.
+    /// Returns whether a queue with this many resident bytes is over its share. Until the monitor
+    /// has computed the share, it is half of the limit.
     fn is_too_much(&self, bytes: u64) -> bool {
         match self.share_bytes.load(Ordering::Relaxed) {
             u64::MAX => self.meter.limit().is_some_and(|limit| bytes > limit / 2),
@@ -61,18 +75,18 @@ impl Pool {
         }
     }
 
-    /// Whether so many bytes more would go beyond the limit.
+    /// Returns whether adding `bytes` would exceed the limit.
     fn lacks(&self, bytes: u64) -> bool {
         let limit = self.meter.limit();
         limit.is_some_and(|limit| self.meter.used().saturating_add(bytes) > limit)
     }
 
-    /// It is full or almost full: a queue that keeps more than this is guilty of it.
+    /// Sets the share of each queue while the pool is full or almost full.
     pub(crate) fn set_share(&self, bytes: u64) {
         self.share_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// It is looked at while it is almost full.
+    /// Updates and returns the state of a pool that is almost full. Called at each periodic check.
     pub(crate) fn note_full(&self, now: Timestamp, help_within_ms: u64) -> Fullness {
         let limit = self.meter.limit();
         let is_used_up = limit.is_some_and(|limit| self.meter.used() >= limit);
@@ -92,40 +106,42 @@ impl Pool {
         }
     }
 
-    /// There is room. Answers whether there was none.
+    /// Resets the state of a pool that has capacity. Returns whether it was full before.
     pub(crate) fn note_room(&self) -> bool {
         self.set_share(u64::MAX);
         std::mem::take(&mut *self.standing.lock()).0.is_some()
     }
 }
 
-/// How a part of the memory stands that is full or almost full.
+/// The state of a pool that is full or almost full.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fullness {
-    /// It is full, or was and has not much room since.
+    /// The pool is full, or was full and has stayed almost full since.
     pub(crate) is_full: bool,
-    /// It was not before.
+    /// The pool was not full at the previous check.
     pub(crate) is_news: bool,
-    /// Holding the guilty queues' publishers did not help in time.
+    /// Holding the publishers of the queues over their share did not free memory in time.
     pub(crate) is_exhausted: bool,
 }
 
-/// What the queues of one vhost keep.
+/// The memory of one vhost's queues.
 #[derive(Debug)]
 pub(crate) struct VhostMemory {
     pub(crate) pool: Pool,
-    /// Bodies that one queue has.
+    /// Bodies that belong to a single queue.
     own: Arc<Meter>,
     /// Bodies that several queues share.
     shared: Arc<Meter>,
-    /// These three are the tree's own: what each of the vhost's queues needs of it.
+    /// This and the next two fields are shared with the tree, so that the vhost's queues can reach
+    /// them.
     consumers: Arc<Meter>,
     pools: Arc<[Pool; 2]>,
     tight: Arc<AtomicBool>,
 }
 
 impl VhostMemory {
-    /// More is used. Who looks after memory comes four times a second; publishers may be faster.
+    /// Sets the tree's `near_limit` flag if a pool has become almost full. The monitor runs only
+    /// four times a second, and publishers can fill a pool faster.
     fn note_growth(&self) {
         let almost_full = |pool: &Pool| pool.is_almost_full();
         if almost_full(&self.pool) || self.pools.iter().any(almost_full) {
@@ -134,30 +150,31 @@ impl VhostMemory {
     }
 }
 
-/// The meters above the queues.
+/// The node's meters above the level of single queues.
 #[derive(Debug)]
 pub(crate) struct MemoryTree {
     pub(crate) main: Arc<Meter>,
     pub(crate) producers: Arc<Meter>,
     pub(crate) consumers: Arc<Meter>,
-    /// What waits with its publishers.
+    /// Parked messages.
     pub(crate) parked: Arc<Meter>,
-    /// Messages that are being received.
+    /// Partially received messages.
     pub(crate) ingest: Arc<Meter>,
     /// Publishes of open transactions.
     pub(crate) transactions: Arc<Meter>,
-    /// Bounded by the vhosts.
+    /// Bounded by the number of vhosts.
     vhosts: DashMap<VhostName, Arc<VhostMemory>>,
-    /// The producers' share of the limit; 0 makes it one pool.
+    /// The producers' share of the limit. With 0, producers and consumers share one pool.
     producer_percent: u64,
-    /// The publishers' part, and the whole.
+    /// The producers' pool and the pool of the whole node.
     pools: Arc<[Pool; 2]>,
     high_water_percent: u64,
-    /// Some part is almost full: whoever publishes looks before.
+    /// Whether any pool is almost full. If so, every publish is checked first.
     tight: Arc<AtomicBool>,
-    /// Messages from this size on look even when no part is almost full.
+    /// Messages of at least this size are checked even if no pool is almost full.
     large_bytes: AtomicU64,
-    /// What the broker itself brought in beyond the limit, or was there before the limit.
+    /// Bytes over the limit that no publisher caused: the broker's own messages, and those that
+    /// were there before the limit was set.
     beyond_bytes: AtomicU64,
     #[cfg(debug_assertions)]
     was_checked: AtomicBool,
@@ -192,7 +209,7 @@ impl MemoryTree {
         tree
     }
 
-    /// Another limit applies; `None` is none.
+    /// Changes the memory limit. `None` means unlimited.
     pub(crate) fn set_limit(&self, limit_bytes: Option<u64>) {
         let limit = limit_bytes.unwrap_or(0);
         self.main.set_limit(limit);
@@ -210,7 +227,8 @@ impl MemoryTree {
         self.excuse(self.main.used().saturating_sub(limit));
     }
 
-    /// The limit that publishers are held at, and what counts towards it.
+    /// Returns the pool at which publishers are held: the producers', or the node's if the memory
+    /// is not split.
     pub(crate) fn pool(&self) -> &Pool {
         match self.producers.limit() {
             Some(_) => &self.pools[0],
@@ -218,7 +236,7 @@ impl MemoryTree {
         }
     }
 
-    /// See [`BUFFER_PART`].
+    /// Returns the buffer share. See [`BUFFER_SHARE_DIVISOR`].
     pub(crate) fn buffer_share(&self) -> u64 {
         buffer_share(self.main.limit())
     }
@@ -244,7 +262,7 @@ impl MemoryTree {
         meters.or_insert_with(make).clone()
     }
 
-    /// A connection's own part of what is received and of what waits with its publishers.
+    /// Creates a connection's meters for partially received and parked messages.
     pub(crate) fn connection(&self) -> ConnectionMemory {
         ConnectionMemory {
             ingest: self.ingest.child(0),
@@ -256,7 +274,7 @@ impl MemoryTree {
         self.vhosts.remove(vhost);
     }
 
-    /// The vhosts with what their queues take.
+    /// Returns each vhost with the memory of its queues.
     pub(crate) fn vhosts(&self) -> Vec<(VhostName, Arc<VhostMemory>)> {
         let vhosts = self.vhosts.iter();
         vhosts
@@ -264,20 +282,22 @@ impl MemoryTree {
             .collect()
     }
 
-    /// Whether a publisher of so many bytes must look before it publishes: some part is almost full, or
-    /// the message is large beside what is left when it is.
+    /// Returns whether a publish of this size must be checked against the pools: either a pool is
+    /// almost full, or the message is large compared with what an almost full pool has left.
     pub(crate) fn must_look(&self, bytes: u64) -> bool {
         self.tight.load(Ordering::Relaxed) || bytes >= self.large_bytes.load(Ordering::Relaxed)
     }
 
-    /// Some part is almost full, or none.
+    /// Sets whether any pool is almost full.
     pub(crate) fn set_tight(&self, tight: bool) {
         self.tight.store(tight, Ordering::Relaxed);
     }
 
-    /// Whether a publisher's message comes into a queue that keeps `resident_bytes`; `coming_bytes`
-    /// is what it takes, with what is on its way and in no meter yet. Beyond the whole limit nothing
-    /// comes in; beyond the publishers' part or the vhost's, what is for queues within their share.
+    /// Returns whether a published message may enter a queue that has `resident_bytes` in memory.
+    /// `coming_bytes` is the message's size plus the bytes in flight that no meter counts yet.
+    ///
+    /// Over the node's limit, nothing is admitted. Over the limit of the producers or the vhost,
+    /// only messages for queues within their share are admitted.
     pub(crate) fn takes(&self, vhost: &VhostName, resident_bytes: u64, coming_bytes: u64) -> bool {
         let is_guilty = |pool: &Pool| {
             let is_guilty =
@@ -295,8 +315,8 @@ impl MemoryTree {
         !(self.whole().lacks(coming_bytes) || is_guilty(self.pool()) || vhost())
     }
 
-    /// The whole limit in bytes when all of it is used, and consumers hold their part of it. While they
-    /// do not, somebody who wants to consume must get in, for that is what makes room.
+    /// Returns the node's limit if it is used up and the consumers have also used up their share.
+    /// Until they have, new connections must be accepted, because consuming frees memory.
     pub(crate) fn exhausted(&self) -> Option<u64> {
         let limit = self
             .main
@@ -306,27 +326,29 @@ impl MemoryTree {
         (self.consumers.used() >= consumers).then_some(limit)
     }
 
-    /// Whether a message may wait in memory; `coming_bytes` as for [`MemoryTree::takes`].
+    /// Returns whether a message may be parked in memory. `coming_bytes` is as for
+    /// [`MemoryTree::admits`].
     pub(crate) fn lets_wait(&self, coming_bytes: u64) -> bool {
         !self.whole().lacks(coming_bytes) && !self.pool().lacks(coming_bytes)
     }
 
-    /// So many bytes came, or were there, beyond the limit by nobody's publish.
+    /// Records bytes that may exceed the limit although no publisher caused them.
     pub(crate) fn excuse(&self, bytes: u64) {
         self.beyond_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Every part shows the sum of its parts, and no publisher has brought more in than the limit
-    /// lets; `slack_bytes` may have been on their way when memory became tight.
+    /// Asserts that every meter equals the sum of its children, and that publishers have not
+    /// exceeded the limit. `slack_bytes` may have been in flight when memory got close to the
+    /// limit.
     #[cfg(debug_assertions)]
     pub(crate) fn check(&self, slack_bytes: u64) {
         let count = self.main.count();
         assert!(count.is_ok(), "the memory tree does not add up: {count:?}");
         if !self.was_checked.swap(true, Ordering::Relaxed) {
-            // A start brings back what it finds.
+            // Recovery restores all stored messages, regardless of the limit.
             self.excuse(self.main.used());
         }
-        // These have bounds of their own, and never wait for memory.
+        // These buffers have their own bounds and never wait for memory.
         let buffered = self.ingest.used() + self.transactions.used();
         let used = self.main.used().saturating_sub(buffered);
         let Some(limit) = self.main.limit() else {
@@ -343,40 +365,42 @@ impl MemoryTree {
     }
 }
 
-/// What one connection takes of the publishers' part beside its messages in queues.
+/// The producers' memory that one connection uses outside the queues.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
-    /// Messages that are being received.
+    /// Partially received messages.
     pub(crate) ingest: Arc<Meter>,
-    /// What waits with its channels.
+    /// The messages that its channels have parked.
     pub(crate) parked: Arc<Meter>,
 }
 
 impl Drop for ConnectionMemory {
     fn drop(&mut self) {
-        // Bodies that never arrived. What waits holds its connection.
+        // Release the bodies that never arrived completely. Parked messages need no such step,
+        // because they keep their connection's state alive.
         self.ingest.sub(self.ingest.used());
     }
 }
 
-/// What one queue keeps in memory. Under the queue's lock.
+/// The memory use of one queue. Guarded by the queue's lock.
 #[derive(Debug)]
 pub(crate) struct QueueMemory {
     vhost: Arc<VhostMemory>,
     resident_bytes: u64,
     resident_messages: u64,
-    /// Of these, bodies that no other queue shares.
+    /// The part of `resident_bytes` that no other queue shares.
     own_bytes: u64,
-    /// Shared bodies that came here first, less those that went here last, since the tree was told.
-    /// A body that comes here and goes elsewhere leaves one queue above zero and another below:
-    /// only the sum of all queues means something, so all of it is told to one meter.
+    /// The change in shared bodies since the last report: those that this queue added first, minus
+    /// those that it removed last. One queue can add a body and another remove it, so only the sum
+    /// over all queues is meaningful. All of it is therefore reported to one meter.
     shared_bytes: i64,
-    /// What the tree was told of its own bodies: those that wait, and those that are handed out.
+    /// The unshared bytes last reported to the tree, split into waiting and unacked messages.
     told_waiting: u64,
     told_handed_out: u64,
-    /// The last message that became a dead letter: one that was refused is named twice.
+    /// The last message that was dead-lettered. A refused message that is dead-lettered appears in
+    /// two effects, and must be subtracted only once.
     last_dead: Option<EntryId>,
-    /// See `Batch::shared`.
+    /// The search hint for `ResidentBatch::shared`.
     next_shared: u32,
 }
 
@@ -395,7 +419,7 @@ impl QueueMemory {
         }
     }
 
-    /// Bytes of its messages that are handed out, as the tree was told.
+    /// Returns the bytes of unacked messages, as last reported to the tree.
     pub(crate) fn handed_out_bytes(&self) -> u64 {
         self.told_handed_out
     }
@@ -408,14 +432,14 @@ impl QueueMemory {
         self.resident_messages
     }
 
-    /// A message's bytes are in memory from here on.
+    /// Counts a message if it is resident.
     pub(crate) fn enters(&mut self, content: &Content) {
         if let Content::Resident { batch, at, len } = content {
             self.enters_at(batch, *at, *len);
         }
     }
 
-    /// The same of one that lies there.
+    /// Counts the resident message at offset `at` of `batch`.
     #[inline(always)]
     pub(crate) fn enters_at(&mut self, batch: &Batch, at: u32, len: u32) {
         let bytes = u64::from(len) + ENTRY_BYTES;
@@ -430,7 +454,7 @@ impl QueueMemory {
         }
     }
 
-    /// They are not any more.
+    /// Stops counting a message if it is resident.
     #[inline(always)]
     pub(crate) fn leaves(&mut self, content: &Content) {
         let Content::Resident { batch, at, len } = content else {
@@ -449,20 +473,20 @@ impl QueueMemory {
         }
     }
 
-    /// A message has become a dead letter and has left the queue.
+    /// Stops counting a message that has left the queue as a dead letter.
     pub(crate) fn dead_letter_leaves(&mut self, id: EntryId, content: &Content) {
         self.last_dead = Some(id);
         self.leaves(content);
     }
 
-    /// A message was not taken in.
+    /// Stops counting a message that the queue refused, unless it was just dead-lettered.
     pub(crate) fn refused(&mut self, id: EntryId, content: &Content) {
         if self.last_dead != Some(id) {
             self.leaves(content);
         }
     }
 
-    /// Tells the tree. Called at the end of each turn with the queue.
+    /// Reports the changes to the tree. Called at the end of each turn on the queue.
     pub(crate) fn tell(&mut self, counts: &QueueCounts) {
         let handed_out = handed_out_part(
             self.resident_bytes,
@@ -478,7 +502,8 @@ impl QueueMemory {
             consumers,
             ..
         } = &*self.vhost;
-        // What changes sides is moved, so that the sum above never shows it twice or not at all.
+        // Bytes that change between producers and consumers are moved, so that the root never
+        // counts them twice or misses them.
         let given = self.told_waiting.saturating_sub(waiting);
         let moved = given.min(handed_out.saturating_sub(self.told_handed_out));
         own.move_to(consumers, moved);
@@ -499,7 +524,7 @@ impl QueueMemory {
     }
 }
 
-/// See [`BUFFER_PART`].
+/// Returns the buffer share for a memory limit. See [`BUFFER_SHARE_DIVISOR`].
 pub(crate) fn buffer_share(limit_bytes: Option<u64>) -> u64 {
     let share = limit_bytes.unwrap_or(u64::MAX) / BUFFER_PART;
     share.clamp(*BUFFER_SHARE_BYTES.start(), *BUFFER_SHARE_BYTES.end())

@@ -1,26 +1,26 @@
-//! When to give the system back what was freed: a queue that was deep an hour ago must not raise the
-//! alarm of memory, or keep it.
+//! Decides when to trim the heap, that is, to return freed memory to the operating system.
 //!
-//! Decides; does not look at the process nor at the clock.
+//! Without trimming, a queue that was deep an hour ago could raise the memory alarm or keep it
+//! raised. The caller supplies the time and the measurements, and does the trim.
 
 use broker_core::{Millis, Timestamp};
 
-/// Less is not worth it.
+/// The least unexplained memory that is worth a trim.
 const WORTH_BYTES: u64 = 64 << 20;
-/// Share of the resident memory that must come back for another attempt to be made soon.
+/// A trim is effective if it frees more than the resident memory divided by this.
 const HELPS_PART: u64 = 16;
-/// Time between two attempts, doubled by each that did not help.
+/// The shortest regular interval between trims. Each ineffective trim doubles the interval.
 const PATIENCE_MIN: Millis = Millis(10_000);
 const PATIENCE_MAX: Millis = Millis(600_000);
-/// Time between two attempts while as much as is worth it came since the last: what a backlog leaves
-/// behind would be half of its memory.
+/// The interval that applies when unexplained memory has grown by [`TRIM_BYTES_MIN`] since the last
+/// trim. Otherwise half of a backlog's memory would be freed blocks.
 const PATIENCE_GROWING: Millis = Millis(200);
 
 #[derive(Debug)]
 pub(crate) struct FreedMemory {
     patience: Millis,
     last_at: Option<Timestamp>,
-    /// What the last attempt left and messages did not explain.
+    /// The memory that messages did not account for after the last trim.
     left_bytes: u64,
 }
 
@@ -35,7 +35,8 @@ impl Default for FreedMemory {
 }
 
 impl FreedMemory {
-    /// Whether to give memory back now: of what the process uses, messages explain so much.
+    /// Returns whether to trim now. The process uses `used_bytes`, of which messages account for
+    /// `explained_bytes`.
     pub(crate) fn is_due(
         &mut self,
         now: Timestamp,
@@ -60,7 +61,7 @@ impl FreedMemory {
         true
     }
 
-    /// The attempt is over.
+    /// Records the resident memory before and after a trim.
     pub(crate) fn gave_back(&mut self, before_bytes: u64, after_bytes: u64) {
         let freed_bytes = before_bytes.saturating_sub(after_bytes);
         self.left_bytes = self.left_bytes.saturating_sub(freed_bytes);

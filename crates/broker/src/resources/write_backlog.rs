@@ -1,7 +1,7 @@
-//! Bytes that were published and wait to be stored, and the brake that follows from them.
+//! Counts the bytes that were published but not yet stored, and applies backpressure.
 //!
-//! A publisher's connection is not read while the sum is over its bound. What brings the sum down
-//! (the journal and the commit threads) never waits for a connection, so the brake always ends.
+//! A publisher's connection is not read while the backlog is over its bound. This cannot deadlock,
+//! because the journal and commit threads that reduce the backlog never wait for a connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -12,28 +12,30 @@ use super::memory::buffer_share;
 use crate::base::limits::STAGED_BYTES_MAX;
 use crate::base::wait::until;
 
-/// A step is a quarter of a buffer's share, which is a 32nd of the memory watermark.
+/// A step is a quarter of the buffer share, that is, a 32nd of the memory watermark.
 const STEPS_PER_SHARE: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Pressure {
     bytes_max: usize,
     staged_bytes: AtomicUsize,
-    /// The journal is beyond its cap: its room is for the records that end that.
+    /// Whether the journal exceeds its cap. Its space is then reserved for the records that let it
+    /// shrink again.
     is_overdrawn: AtomicBool,
     eased: Notify,
-    /// Held while a large body waits for its reservation, so that such bodies go one by one.
+    /// Held while a large body waits for its reservation, so that large bodies proceed one at a
+    /// time.
     large_bodies: tokio::sync::Mutex<()>,
-    /// All bytes that were ever stored; wraps around.
+    /// The total of all bytes stored so far. Wraps around.
     stored_bytes: AtomicUsize,
     step_bytes: usize,
-    /// Notified whenever publishers have brought in another step. With a low watermark, they could
-    /// otherwise use up all memory between two periodic checks.
+    /// Notified each time another step of bytes has been stored, to trigger a memory check. With a
+    /// low watermark, publishers could otherwise use up all memory between two periodic checks.
     pub(crate) step_stored: Arc<Notify>,
 }
 
 impl Pressure {
-    /// With the bound for a node of this memory watermark.
+    /// Creates a backlog whose bound suits this memory watermark.
     pub(crate) fn new(memory_limit_bytes: Option<u64>) -> Self {
         Self {
             bytes_max: STAGED_BYTES_MAX.min(buffer_share(memory_limit_bytes) as usize),
@@ -51,7 +53,8 @@ impl Pressure {
         self.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Adds the bytes of a large body once they fit, or once the sum is under half of its bound.
+    /// Adds the bytes of a large body. If they do not fit, first waits until the backlog is down to
+    /// half of its bound.
     pub(crate) async fn reserve(&self, bytes: usize) {
         let _first_in_line = self.large_bodies.lock().await;
         if self.is_above(self.bytes_max.saturating_sub(bytes)) {
@@ -81,17 +84,17 @@ impl Pressure {
             || self.is_overdrawn.load(Ordering::Acquire)
     }
 
-    /// Bytes on their way to the journal.
+    /// Returns the bytes that are on their way to the journal.
     pub(crate) fn staged_bytes(&self) -> u64 {
         self.staged_bytes.load(Ordering::Relaxed) as u64
     }
 
-    /// Whether publishers must wait.
+    /// Returns whether publishers must wait.
     pub(crate) fn is_high(&self) -> bool {
         self.is_above(self.bytes_max)
     }
 
-    /// Returns once the sum is under half of its bound.
+    /// Waits until the backlog is down to half of its bound and the journal is within its cap.
     pub(crate) async fn eased(&self) {
         until(&self.eased, || !self.is_above(self.bytes_max / 2)).await;
     }
