@@ -1,5 +1,6 @@
-//! The state of connections and channels that queues share: the outbox, unacknowledged deliveries,
-//! confirms, blocking and tenant quotas.
+//! The state of connections and channels that is shared with queues: the outbox, unacked
+//! deliveries, confirms, blocking, and the quotas of tenants (users and vhosts). [`flow`] explains
+//! flow control.
 
 pub(crate) mod channel_block;
 pub(crate) mod channel_state;

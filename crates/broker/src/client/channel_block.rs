@@ -1,4 +1,8 @@
-//! A channel that is held: carries out what the rules decide about it.
+//! Flow control for one channel. Drives its [`ChannelHold`] state machine and executes the effects:
+//! log lines, `channel.flow`, and blocking the connection.
+//!
+//! A channel is *held* by each queue that makes its publishes wait. `client::flow` describes the
+//! whole protocol.
 
 use std::fmt::{Display, Formatter};
 use std::sync::Arc;
@@ -19,19 +23,19 @@ use crate::base::clock;
 use crate::resources::write_backlog::Pressure;
 use crate::stats::flow::count;
 
-/// Why a queue holds a channel. In the log it is told as it is shown.
+/// Why a queue holds a channel. The `Display` form appears in the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cause<'a> {
-    /// The queue is overfull, or others wait for it.
+    /// The queue is overfull, or other channels are already waiting for it.
     Capacity(&'a QueueName),
-    /// The queue's memory, or its share of the memory around it, is full.
+    /// The queue has reached its own memory limit, or its share of a full memory pool.
     Memory(&'a QueueName),
-    /// An alarm of the node.
+    /// A node-wide alarm, with its reason.
     Alarm(&'static str),
 }
 
 impl Cause<'_> {
-    /// Its place among the counters of [`crate::stats::flow::FlowTally`].
+    /// Returns the index of this cause's counter in `FlowTally::holds`.
     fn kind(&self) -> usize {
         match self {
             Cause::Capacity(_) => 0,
@@ -51,16 +55,16 @@ impl Display for Cause<'_> {
     }
 }
 
-/// What is known of a channel's waiting. Under the channel's lock for it.
+/// The flow-control state of a channel, guarded by `ChannelState::flow`.
 pub(crate) struct HolderFlow {
     pub(crate) hold: ChannelHold<QueueId>,
-    /// The queues among the causes, with what the log calls them.
+    /// The queues that hold the channel, each with the text of its cause for the log.
     pub(crate) queues: Vec<(QueueId, String)>,
-    /// The session was told to press for this channel.
+    /// Whether this channel has blocked its connection.
     pub(crate) pressed: bool,
-    /// Since when messages are refused that nobody is told of.
+    /// When the first publish was refused that the client could not be notified of.
     pub(crate) refused_since: Option<Timestamp>,
-    /// The channel is to be closed, or is gone: it is held no more.
+    /// Whether the channel is closing or closed. It can then no longer be held.
     pub(crate) ended: bool,
 }
 
@@ -92,8 +96,8 @@ impl Holder {
         }
     }
 
-    /// The queue holds the channel from here on. Answers false when the channel has ended. Called
-    /// under the queue's gate.
+    /// Records that the queue holds this channel. Returns false if the channel is closed. Called
+    /// under the queue's admission lock.
     pub(crate) fn hold(
         self: &Arc<Self>,
         node_flow: &Flow,
@@ -116,7 +120,7 @@ impl Holder {
         true
     }
 
-    /// The queue lets go of the channel. Called under the queue's gate.
+    /// Ends the queue's hold on this channel. Called under the queue's admission lock.
     pub(crate) fn let_go(self: &Arc<Self>, node_flow: &Flow, queue: QueueId) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.release(queue);
@@ -124,7 +128,8 @@ impl Holder {
         flow.queues.retain(|(held_by, _)| *held_by != queue);
     }
 
-    /// The channel waited too long for the queue. Called under the queue's gate.
+    /// Records that the channel has waited too long for the queue. Called under the queue's
+    /// admission lock.
     pub(crate) fn time_out(self: &Arc<Self>, node_flow: &Flow, queue: QueueId) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.time_out(queue);
@@ -137,12 +142,12 @@ impl Holder {
         self.carry_out(node_flow, &mut flow, effects);
     }
 
-    /// Whether what comes for this queue is refused.
+    /// Returns whether this channel's publishes to the queue are refused.
     pub(crate) fn is_refused_by(&self, queue: QueueId) -> bool {
         self.flow.lock().hold.rejects(queue)
     }
 
-    /// Finds a place for a message that must wait.
+    /// Chooses where to park a message of `len` bytes, and counts it there.
     pub(crate) fn find_place(
         self: &Arc<Self>,
         node_flow: &Flow,
@@ -162,18 +167,24 @@ impl Holder {
         place
     }
 
-    /// A message waits no more.
+    /// Records that a message is no longer parked.
     pub(crate) fn unpark(self: &Arc<Self>, node_flow: &Flow, len: u64, place: Place) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.unpark(len, place);
         self.carry_out(node_flow, &mut flow, effects);
     }
 
-    /// The channel has ended. What waits of a publisher without confirms comes in without it: the end of its
-    /// channel is all that such a client has to go by. What would have been confirmed was not, and is
-    /// forgotten; so is what was refused. A commit that has begun is completed.
+    /// Ends all holds because the channel has closed, and decides what happens to its parked
+    /// messages.
     ///
-    /// `leave` is called for each queue that held the channel, with whether its parked messages stay.
+    /// - Without confirms, they stay and are enqueued later, because a clean close is the only
+    ///   assurance that such a client gets. They are discarded if the channel was closed for a
+    ///   refusal.
+    /// - With confirms, they are discarded, because they were never confirmed.
+    /// - A transaction commit that has begun is completed.
+    ///
+    /// `leave` is called for each queue that held the channel, with whether its parked messages
+    /// stay.
     pub(crate) fn end_hold(self: &Arc<Self>, node_flow: &Flow, leave: impl Fn(QueueId, bool)) {
         let (queues, was_refused) = {
             let mut flow = self.flow.lock();
@@ -195,8 +206,8 @@ impl Holder {
         node_flow.channel_released(self);
     }
 
-    /// A message of a publisher without confirms was refused. What comes within the grace after the
-    /// first one is forgotten; then the channel is closed.
+    /// Handles the refusal of a publish without confirms. Such publishes are dropped during the
+    /// grace period after the first one. After that, the channel is closed.
     pub(crate) fn refused_plainly(
         self: &Arc<Self>,
         node_flow: &Flow,
@@ -210,7 +221,8 @@ impl Holder {
         }
     }
 
-    /// A publisher without confirms learns of a refused message by the end of its channel.
+    /// Closes the channel, which is the only way to report a refusal to a publisher without
+    /// confirms.
     pub(crate) fn close_for(
         self: &Arc<Self>,
         node_flow: &Flow,
@@ -234,7 +246,7 @@ impl Holder {
         node_flow.tally.ignored(self.product());
     }
 
-    /// What the client calls its library.
+    /// Returns the `product` client property, which names the client library.
     fn product(&self) -> &str {
         let product = self.session.options.client_properties.get("product");
         product.and_then(Value::as_str).unwrap_or_default()
@@ -247,7 +259,7 @@ impl Holder {
         effects: HoldEffects<QueueId>,
     ) {
         if flow.ended {
-            // Its number may be another's by now.
+            // Another channel may be using the same number by now.
             return;
         }
         for effect in effects {
@@ -304,15 +316,15 @@ impl Holder {
         }
     }
 
-    /// Since when the queue holds the channel.
+    /// Returns since when the queue has held this channel.
     pub(crate) fn held_since(&self, queue: QueueId) -> Option<Timestamp> {
         let flow = self.flow.lock();
         let held = flow.hold.causes().find(|(cause, _)| *cause == queue);
         held.map(|(_, since)| since)
     }
 
-    /// Whether its publishes are neither confirmed nor part of a transaction: nothing but the end
-    /// of the channel tells it that one was refused.
+    /// Returns whether the channel uses neither confirms nor transactions. Only closing it can then
+    /// report a refused publish.
     pub(crate) fn publishes_plainly(&self) -> bool {
         let facts = &self.facts;
         !facts.confirm.load(Ordering::Relaxed) && !facts.transactional.load(Ordering::Relaxed)

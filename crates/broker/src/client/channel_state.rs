@@ -1,8 +1,7 @@
-//! A channel as the queues see it: who deliveries are handed to, and whose publishes are
-//! confirmed.
+//! The state of a channel that queues share: its unacked deliveries and its publisher confirms.
 //!
-//! Locks here are taken while a queue is locked (queue, then holder, then outbox), never the
-//! other way round.
+//! The locks here may be taken while a queue is locked, but never the other way round. The order is
+//! queue, channel, outbox.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -26,44 +25,44 @@ use crate::stats::traffic::{
     ChannelFacts, ChannelTraffic, ClosedChannel, QueueTraffic, TrafficCounts,
 };
 
-/// Room for settled deliveries that a channel keeps between turns.
+/// The capacity of `ChannelDeliveries::settling` that is kept between turns.
 const LEAVING_KEPT: usize = 64;
 
 pub(crate) struct Holder {
     pub(crate) id: HolderId,
     pub(crate) number: u16,
     pub(crate) session: Arc<SessionShared>,
-    /// What the channel's own task counts and sets.
+    /// The counters that the channel's own task updates.
     pub(crate) traffic: ChannelTraffic,
     pub(crate) facts: ChannelFacts,
     pub(crate) deliveries: Mutex<Deliveries>,
     confirms: Mutex<ConfirmState>,
     held_cancels: Mutex<Option<Vec<ConsumerTag>>>,
-    /// What makes its publisher wait.
+    /// The queues that hold the channel, and what it has parked.
     pub(crate) flow: Mutex<HolderFlow>,
-    /// Its messages that wait on disk.
+    /// The channel's parked messages on disk.
     pub(crate) spill: Mutex<SpillFile>,
 }
 
-/// Deliveries out on the channel. Tags are given and frames pushed under one lock, so that tags
-/// leave in their order.
+/// The outstanding deliveries of a channel. Tags are assigned and frames are pushed under the same
+/// lock, so the tags reach the client in order.
 pub(crate) struct Deliveries {
     pub(crate) unacked: Unacked<QueueId>,
-    /// Settled by the client in this turn, and their queues have not heard of it yet. Only in a cluster, where
-    /// the next leader of a queue must not take them for lost.
+    /// Deliveries that the client settled in this turn, but whose queues have not been notified
+    /// yet. Used only in a cluster, where a queue's next leader must not treat them as lost.
     pub(crate) leaving: Vec<Unsettled<QueueId>>,
-    /// The same for what is settled in a transaction, until that ends.
+    /// Like `settling`, for deliveries that are settled in a transaction that is still open.
     pub(crate) uncommitted: Vec<Unsettled<QueueId>>,
-    /// Queues that deliver here or did; they are told when the channel ends.
+    /// The queues that have delivered on this channel. They are notified when it closes.
     pub(crate) queues: Touched,
     pub(crate) open: bool,
     pub(crate) taken: Taken,
-    /// Its part in what its user and vhost have in hand, where somebody limits that.
+    /// The channel's share of the unacked quotas of its user and vhost, if they have any.
     pub(crate) share: Share,
 }
 
 impl Deliveries {
-    /// What no queue may give to anybody else.
+    /// Returns the deliveries that their queues must not give to another consumer.
     pub(crate) fn in_hand(&self) -> impl Iterator<Item = &Unsettled<QueueId>> {
         self.unacked
             .iter()
@@ -71,25 +70,25 @@ impl Deliveries {
             .chain(&self.uncommitted)
     }
 
-    /// What a transaction has settled is about to be told to its queues.
+    /// Moves a transaction's settlements to `settling`, just before their queues are notified.
     pub(crate) fn commit(&mut self) {
         self.leaving.extend(std::mem::take(&mut self.uncommitted));
     }
 
-    /// The queues have heard of all that was settled.
+    /// Records that the queues have been notified of all settlements.
     pub(crate) fn left(&mut self) {
         self.leaving.clear();
         self.leaving.shrink_to(LEAVING_KEPT);
     }
 
-    /// Counts a message that was got.
+    /// Counts a message that was fetched with `basic.get`.
     pub(crate) fn got(&mut self, queue: QueueId, no_ack: bool, redelivered: bool) {
         let mut traffic = QueueTraffic::default();
         traffic.got(no_ack, redelivered);
         self.taken.add(queue, traffic);
     }
 
-    /// Remembers that this queue may hold something for the channel.
+    /// Records that this queue may have consumers or unacked deliveries of the channel.
     pub(crate) fn touch(&mut self, queue: QueueId, exists: impl Fn(QueueId) -> bool) {
         self.queues.add(queue, exists);
     }
@@ -98,8 +97,8 @@ impl Deliveries {
 struct ConfirmState {
     confirms: Confirms,
     runs: Vec<ConfirmRun>,
-    /// The channel has ended. Its number may be in use again, by a publisher that would take a late ack
-    /// for one of its own.
+    /// Whether the channel is closed. A new channel may have reused its number, and its publisher
+    /// would mistake a late ack for its own.
     ended: bool,
 }
 
@@ -137,17 +136,19 @@ impl Holder {
         }
     }
 
-    /// Numbers a publish that waits for this many verdicts; none settles it at once.
+    /// Assigns the next sequence number to a publish that awaits this many outcomes. With zero, the
+    /// publish is complete at once.
     pub(crate) fn number_publish(&self, verdicts: u32) -> u64 {
         self.confirms.lock().confirms.publish(verdicts)
     }
 
-    /// Numbers so many publishes that wait for one verdict each; answers the first number.
+    /// Assigns sequence numbers to `count` publishes that await one outcome each. Returns the first
+    /// number.
     pub(crate) fn number_run(&self, count: u32) -> u64 {
         self.confirms.lock().confirms.publish_run(count.into(), 1)
     }
 
-    /// What passed through the channel.
+    /// Returns the channel's message counters.
     pub(crate) fn traffic_counts(&self) -> TrafficCounts {
         let taken = self.deliveries.lock().taken.total();
         let (to_confirm, unconfirmed) = self.to_confirm();
@@ -161,25 +162,26 @@ impl Holder {
         }
     }
 
-    /// What the channel sent, by exchange.
+    /// Returns the channel's publish counters by exchange.
     pub(crate) fn sent(&self) -> Vec<SentView> {
         let (_, unconfirmed) = self.to_confirm();
         self.traffic.sent.lock().views(unconfirmed)
     }
 
-    /// Publishes that are to be confirmed, and those among them that are not, or were refused.
+    /// Returns the number of publishes in confirm mode, and how many of them are pending or were
+    /// nacked.
     fn to_confirm(&self) -> (u64, u64) {
         let state = self.confirms.lock();
         let confirms = &state.confirms;
         (confirms.published(), confirms.open() + confirms.refused())
     }
 
-    /// Publishes that wait for a confirm.
+    /// Returns the number of publishes that wait for a confirm.
     pub(crate) fn unconfirmed(&self) -> u64 {
         self.confirms.lock().confirms.open()
     }
 
-    /// The verdict of one journal entry or queue on a run of publishes.
+    /// Records the outcome that one log entry or queue reports for a range of publishes.
     pub(crate) fn confirmed(&self, numbers: RangeInclusive<u64>, verdict: Verdict) {
         self.confirms
             .lock()
@@ -213,22 +215,23 @@ impl Holder {
                 },
             })
             .collect();
-        // Pushed under the lock: two threads confirming one channel must not swap their frames.
+        // Push under the lock, so that two threads that confirm on this channel cannot reorder
+        // their frames.
         self.session.options.outbox.push(self.number, &out);
     }
 
-    /// Nobody hears of the publishes that are still open.
+    /// Stops sending confirms, including those of the publishes that are still pending.
     pub(crate) fn end_confirms(&self) {
         self.confirms.lock().ended = true;
     }
 
-    /// Until [`Holder::release_cancels`], cancels wait: the answer to the channel's own call goes
-    /// first.
+    /// Defers `basic.cancel` notifications until [`ChannelState::send_deferred_cancels`], so that
+    /// the reply to the channel's own request is sent first.
     pub(crate) fn hold_cancels(&self) {
         self.held_cancels.lock().get_or_insert_default();
     }
 
-    /// Sends the cancels that were held.
+    /// Sends the cancel notifications that were deferred.
     pub(crate) fn release_cancels(&self) {
         let held = self.held_cancels.lock().take();
         for tag in held.into_iter().flatten() {
@@ -236,14 +239,14 @@ impl Holder {
         }
     }
 
-    /// These deliveries were late, and their queue has them back.
+    /// Invalidates the tags of deliveries that have timed out and are back in their queue.
     pub(crate) fn withdraw(&self, queue: QueueId, entries: &[EntryId]) {
         let mut deliveries = self.deliveries.lock();
         deliveries.unacked.withdraw(queue, entries);
         deliveries.tell();
     }
 
-    /// The client learns that a consumer is gone, if it wants to.
+    /// Sends `basic.cancel` for a consumer, if the client supports it.
     // rabbitmq: capability consumer_cancel_notify.
     pub(crate) fn consumer_cancelled(&self, tag: &ConsumerTag) {
         if let Some(held) = &mut *self.held_cancels.lock() {
@@ -258,7 +261,8 @@ impl Holder {
         }
     }
 
-    /// Takes the deliveries that acks, nacks or rejects name, up to the first that fails. `keep` may note them as still in hand.
+    /// Removes the deliveries that acks, nacks or rejects name, stopping at the first invalid tag.
+    /// `keep` may record them as still outstanding.
     pub(crate) fn take(
         &self,
         mut tags: impl Iterator<Item = (u64, bool)>,
@@ -273,7 +277,7 @@ impl Holder {
         taken
     }
 
-    /// Adds the counts of the channel, which has ended, to those of the node.
+    /// Adds the counters of the closed channel to those of the node.
     pub(crate) fn record_close(&self, stats: &Stats) {
         let session = &self.session;
         stats.traffic.channel_closed(ClosedChannel {

@@ -1,4 +1,4 @@
-//! What flow control does to a whole connection: not reading it, and telling it so.
+//! Flow control for a whole connection: pausing socket reads and sending `connection.blocked`.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -9,21 +9,22 @@ use tokio::sync::Notify;
 use super::signals::{Signal, Signals};
 use crate::base::wait::until;
 
-/// A connection's standing towards flow control.
+/// The flow-control state of a connection.
 #[derive(Debug)]
 pub(crate) struct SessionFlow {
     pub(crate) client: ClientFlow,
-    /// Channels with so much parked that their connection is not read.
+    /// The number of channels that have parked so much that they block the connection.
     pressed: AtomicU32,
-    /// It published during an alarm that lasts.
+    /// Whether the connection has published during the current alarm.
     alarmed: AtomicBool,
-    /// It has had a consumer or a message: reading it may free memory.
+    /// Whether the connection has ever consumed or fetched a message. Reading from it may then free
+    /// memory.
     consumes: AtomicBool,
     blocked: Mutex<Blocked>,
     may_read: Notify,
 }
 
-/// Why a connection was told that it is blocked.
+/// The causes that block a connection, and whether the client has been notified.
 #[derive(Debug, Default)]
 struct Blocked {
     channels: u32,
@@ -49,7 +50,7 @@ impl SessionFlow {
         }
     }
 
-    /// The connection takes messages from here on: it is always read.
+    /// Records that the connection consumes. From now on its socket is always read.
     pub(crate) fn note_consumes(&self) {
         if !self.consumes.swap(true, Ordering::AcqRel) {
             self.may_read.notify_waiters();
@@ -60,24 +61,24 @@ impl SessionFlow {
         self.consumes.load(Ordering::Acquire)
     }
 
-    /// Whether the socket must not be read.
+    /// Returns whether the socket must not be read.
     pub(crate) fn must_not_be_read(&self) -> bool {
         let held = self.pressed.load(Ordering::Acquire) > 0 || self.alarmed.load(Ordering::Acquire);
         held && !self.consumes()
     }
 
-    /// Returns when the socket may be read again.
+    /// Waits until the socket may be read again.
     pub(crate) async fn may_be_read(&self) {
         until(&self.may_read, || !self.must_not_be_read()).await;
     }
 
-    /// A channel has more parked than memory is for.
+    /// Blocks the connection because a channel's parked messages no longer fit in memory.
     pub(crate) fn press(&self, signals: &Signals, reason: &str) {
         self.pressed.fetch_add(1, Ordering::AcqRel);
         self.block(signals, reason, |blocked| blocked.channels += 1);
     }
 
-    /// The channel has less parked.
+    /// Undoes one `block_for_channel`.
     pub(crate) fn ease(&self, signals: &Signals) {
         self.pressed.fetch_sub(1, Ordering::AcqRel);
         self.unblock(signals, |blocked| {
@@ -85,21 +86,21 @@ impl SessionFlow {
         });
     }
 
-    /// A publish came during an alarm.
+    /// Blocks the connection because it published during an alarm.
     pub(crate) fn alarm(&self, signals: &Signals, reason: &str) {
         if !self.alarmed.swap(true, Ordering::AcqRel) {
             self.block(signals, reason, |blocked| blocked.alarm = true);
         }
     }
 
-    /// The last alarm is over.
+    /// Undoes `block_for_alarm` after the last alarm has cleared.
     pub(crate) fn alarm_over(&self, signals: &Signals) {
         if self.alarmed.swap(false, Ordering::AcqRel) {
             self.unblock(signals, |blocked| blocked.alarm = false);
         }
     }
 
-    /// Whether the client was told that it is blocked.
+    /// Returns whether a `connection.blocked` is in effect.
     pub(crate) fn is_blocked(&self) -> bool {
         self.blocked.lock().told
     }

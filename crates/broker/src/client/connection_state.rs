@@ -1,4 +1,4 @@
-//! The state of a connection that its channels, the queues and the listings share.
+//! The state of a connection that is shared with its channels, the queues and the management API.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use crate::resources::memory::ConnectionMemory;
 use crate::stats::Stats;
 use crate::stats::traffic::Octets;
 
-/// SASL mechanism of sessions that are opened within the process: they are not shown among the
+/// The SASL mechanism of sessions that are opened within the process. They are not listed as
 /// connections.
 pub const INTERNAL_MECHANISM: &str = "";
 
@@ -32,32 +32,32 @@ pub const INTERNAL_MECHANISM: &str = "";
 /// apply. Clients cannot choose it: it is not the name of a SASL mechanism that the broker offers.
 pub const OPERATOR_MECHANISM: &str = "(operator key)";
 
-/// The mechanism by which channels of other nodes are said to have logged in.
+/// The SASL mechanism of sessions that represent a channel of another node.
 pub(crate) const GUEST_MECHANISM: &str = "(another node)";
 
-/// What a connection says of itself when it opens.
+/// The parameters of a connection, which are fixed when it opens.
 pub struct SessionOptions {
     /// The authenticated user.
     pub user: UserName,
-    /// The vhost asked for.
+    /// The requested vhost.
     pub vhost: VhostName,
     /// The client's address.
     pub peer: SocketAddr,
-    /// The address it reached.
+    /// The broker's address that the client connected to.
     pub local: SocketAddr,
-    /// The client's own description, capabilities included.
+    /// The client properties, including the capabilities.
     pub client_properties: Table,
     /// The connection's write side.
     pub outbox: Arc<dyn Outbox>,
-    /// Negotiated number of channels.
+    /// The negotiated maximum number of channels.
     pub channel_max: u16,
-    /// Negotiated frame size in bytes.
+    /// The negotiated maximum frame size in bytes.
     pub frame_max: u32,
-    /// Negotiated heartbeat in seconds, 0 for none.
+    /// The negotiated heartbeat interval in seconds, or 0 for none.
     pub heartbeat_s: u16,
-    /// SASL mechanism used.
+    /// The SASL mechanism that the client used.
     pub mechanism: String,
-    /// How the connection is encrypted, if it is.
+    /// The TLS parameters, if the connection is encrypted.
     pub tls: Option<TlsDetails>,
 }
 
@@ -68,24 +68,24 @@ impl SessionOptions {
     }
 }
 
-/// A connection's encryption, for listings.
+/// The TLS parameters of a connection, for listings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsDetails {
-    /// The protocol's version.
+    /// The TLS version.
     pub protocol: String,
     /// The cipher suite.
     pub cipher_suite: String,
-    /// Subject of the client's certificate, if it showed one.
+    /// The subject of the client certificate, if the client presented one.
     pub subject: Option<String>,
-    /// Its issuer.
+    /// The issuer of the client certificate.
     pub issuer: Option<String>,
-    /// From when to when it is good.
+    /// The validity period of the client certificate.
     pub validity: Option<String>,
-    /// Its serial number.
+    /// The serial number of the client certificate.
     pub serial_number: Option<String>,
 }
 
-/// Bytes of a client's own name for its connection that are told.
+/// A client-provided connection name is truncated to this length when it is reported.
 const CLIENT_NAME_BYTES_MAX: usize = 255;
 
 /// The part of a session that queues, channels and listings share.
@@ -93,38 +93,41 @@ pub(crate) struct SessionShared {
     pub(crate) id: ConnectionId,
     pub(crate) options: SessionOptions,
     pub(crate) connected_at_ms: u64,
-    /// The client takes `basic.cancel` from the broker.
+    /// Whether the client accepts `basic.cancel` from the broker.
     pub(crate) cancel_notify: bool,
     pub(crate) signals: Signals,
-    /// Messages published on this connection and not yet in their queues.
+    /// The number of messages that were published on this connection and are not yet in their
+    /// queues.
     in_flight: AtomicU64,
     landed: Notify,
-    /// Consumers that wait for room in the outbox.
+    /// Consumers that are paused until the outbox drains.
     waiting: Mutex<VecDeque<(QueueId, ConsumerId)>>,
     /// Whether the connection ever declared an exclusive queue.
     pub(crate) owns_exclusive: AtomicBool,
-    /// Whether its vhost was deleted: what it did counts for no new vhost of that name.
+    /// Whether the connection's vhost was deleted. Its counters must then not be added to a new
+    /// vhost of the same name.
     pub(crate) is_vhost_deleted: AtomicBool,
-    /// In the order of their ids.
+    /// Sorted by id.
     pub(crate) channels: Mutex<Vec<Arc<Holder>>>,
     pub(crate) flow: SessionFlow,
     pub(crate) memory: ConnectionMemory,
-    /// The connection waits, since a tenant has published as much as it may.
+    /// Set while the connection is paused because its user or vhost has reached a publish rate
+    /// limit.
     paced: Mutex<Option<Paced>>,
     is_paced: AtomicBool,
-    /// Octets that were read from the client, and in how many reads.
+    /// The bytes read from the client, and the number of reads.
     pub(crate) received: (AtomicU64, AtomicU64),
-    /// The connection ends: its client's last words are in the outbox.
+    /// Whether the connection is closing. Any final close frame is already in the outbox.
     pub(crate) ending: AtomicBool,
 }
 
-/// An IPv4 client of an IPv6 listener is known by its IPv4 address.
+/// Converts an IPv4-mapped address, which an IPv6 listener reports for an IPv4 client, to IPv4.
 fn unmapped(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
 impl SessionShared {
-    /// What the client calls its connection, else its address and the broker's.
+    /// Returns the client-provided connection name, or else the result of `name`.
     pub(crate) fn client_name(&self) -> String {
         let named = self.options.client_properties.get("connection_name");
         match named.and_then(Value::as_str) {
@@ -133,7 +136,7 @@ impl SessionShared {
         }
     }
 
-    /// `peer -> local`, as operators know the connection.
+    /// Returns `peer -> local`, the name that operators see.
     // rabbitmq: connection names
     pub(crate) fn name(&self) -> String {
         format!("{} -> {}", self.options.peer, self.options.local)
@@ -170,12 +173,13 @@ impl SessionShared {
         }
     }
 
-    /// Whether the client was told that its connection ends, or is not there any more.
+    /// Returns whether the connection is closing and its outbox is empty: the close was written, or
+    /// the client is gone.
     pub(crate) fn was_told_the_end(&self) -> bool {
         self.ending.load(Ordering::Acquire) && self.options.outbox.sent().pending_octets == 0
     }
 
-    /// Octets that were read from the client, and in how many reads.
+    /// Returns the bytes read from the client, and the number of reads.
     pub(crate) fn received(&self) -> (u64, u64) {
         let (octets, reads) = &self.received;
         (
@@ -184,8 +188,7 @@ impl SessionShared {
         )
     }
 
-    /// How much longer a publish rate keeps the connection from being heard, and whose limit that
-    /// is.
+    /// Returns how much longer a publish rate limit pauses the connection, and which limit it is.
     #[inline]
     pub(crate) fn pause(&self) -> Option<(Duration, Refusal)> {
         self.is_paced
@@ -204,19 +207,19 @@ impl SessionShared {
         left
     }
 
-    /// Nothing more is heard of the client until then.
+    /// Stops processing the client's input until the throttle expires.
     pub(crate) fn pace(&self, paced: Paced) {
         let mut current = self.paced.lock();
         *current = Some(paced);
         self.is_paced.store(true, Ordering::Release);
     }
 
-    /// Whether it was opened within the process, for the HTTP API.
-    /// Whether it stands for a channel of another node.
+    /// Returns whether the session represents a channel of another node.
     pub(crate) fn is_guest(&self) -> bool {
         self.options.mechanism == GUEST_MECHANISM
     }
 
+    /// Returns whether the session was opened within the process, for the HTTP API.
     pub(crate) fn is_internal(&self) -> bool {
         self.options.mechanism == INTERNAL_MECHANISM || self.options.is_operator()
     }
@@ -235,13 +238,16 @@ impl SessionShared {
         self.in_flight.load(Ordering::Acquire) > 0
     }
 
-    /// Returns when everything published before is in its queues.
+    /// Waits until all messages that were published before are in their queues.
     pub(crate) async fn all_landed(&self) {
         until(&self.landed, || !self.has_in_flight()).await;
     }
 
-    /// Why consumers are silent while the outbox is full. A guest's is the link; its own node says whether its
-    /// connection has room, and neither reason may lift the other.
+    /// Returns the pause reason for consumers whose outbox is full.
+    ///
+    /// The outbox of a remote channel is the cluster link. The channel's own node reports
+    /// separately whether the client's outbox is full, and lifting one reason must not lift the
+    /// other.
     pub(crate) fn lack_of_room(&self) -> Pause {
         match self.is_guest() {
             true => Pause::LINK,
@@ -249,13 +255,13 @@ impl SessionShared {
         }
     }
 
-    /// The consumer was paused for [`SessionShared::lack_of_room`].
+    /// Registers a consumer that was paused for [`ConnectionState::outbox_pause`].
     pub(crate) fn wait_for_room(&self, queue: QueueId, consumer: ConsumerId) {
         self.waiting.lock().push_back((queue, consumer));
     }
 
-    /// Consumers that wait go on in turn, until the outbox is full: each of thousands may have a slice to add. The
-    /// rest is next when it has drained.
+    /// Resumes the paused consumers in order until the outbox is full again, because each of
+    /// thousands may add a dispatch slice. The remaining ones go first the next time it drains.
     pub(crate) fn resume_waiting(&self, resume: impl Fn(QueueId, ConsumerId, Pause)) {
         let waiting = self.waiting.lock().len();
         for _ in 0..waiting {
@@ -307,7 +313,7 @@ impl SessionShared {
     }
 }
 
-/// Whether the client announced this capability as boolean true.
+/// Returns whether the client announced this capability as boolean true.
 fn capability(properties: &Table, name: &str) -> bool {
     let Some(Value::Table(capabilities)) = properties.get("capabilities") else {
         return false;

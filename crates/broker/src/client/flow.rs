@@ -1,10 +1,43 @@
-//! Flow control of the running node: messages for overfull queues wait with their channels, nobody
-//! else does, and a consumer never.
+//! Flow control: the node-wide state and options, and an overview of the protocol.
 //!
-//! The rules are `broker_core::flow`'s. Here they meet locks and threads. Order of locks: queue,
-//! then gate, then a channel's hold, then its session's mailbox; staging is never taken under a
-//! gate. Whoever has made room for something (an ack, a purge, a policy) lets it in on its own
-//! thread; a patrol looks after what only time decides.
+//! `broker_core::flow` has the rules. This crate runs them with locks and threads. The goal is that
+//! only messages for a full queue wait. Other queues, other publishers and all consumers continue.
+//!
+//! # Admission
+//!
+//! Before a publish is staged, each target queue's `AdmissionControl` (`queue::admission`) counts
+//! it against the queue's capacity and the memory limits. The count includes messages in flight, so
+//! the concurrent publishers of a node cannot overshoot the capacity together. The message that
+//! exceeds the capacity is still admitted. Later ones are *parked*: they wait unconfirmed on the
+//! publisher's node, and the queue *holds* their channel.
+//!
+//! The thread that frees capacity, by an ack, a purge or a policy change, also releases parked
+//! messages (`engine::release`). Channels take turns, and each channel's messages keep their order.
+//! New publishes are parked while any message waits, so they cannot overtake it. In a cluster, the
+//! queue's leader grants the turns (`queue::remote_wait_list`).
+//!
+//! # Backpressure
+//!
+//! A held channel first sees its confirms delayed, and gets `channel.flow` if its client obeys that
+//! (`client::channel_block`). When its parked messages outgrow their memory bound, they spill to a
+//! file and the connection is blocked (`client::connection_block`). When the disk bound is reached
+//! too, or the hold times out, messages are refused: with a nack or, without confirms, by closing
+//! the channel. So a client that ignores every signal costs a bounded amount of memory and disk.
+//!
+//! Memory and disk shortages use the same mechanism. A full memory pool holds the publishers of the
+//! queues that are over their share (`resources::memory`), and an alarm holds all publishers
+//! (`resources::alarm`).
+//!
+//! # Why it does not deadlock
+//!
+//! Consumers free capacity, so they must always make progress. Holds and alarms never stop the
+//! reading of a connection that has consumed, so its acks arrive even while its publishes are
+//! parked. No thread waits for capacity: a message is parked and the call returns. If applications
+//! wait for each other through full queues, the hold timeout breaks the cycle. A periodic monitor
+//! (`engine::flow_monitor`) handles timeouts and everything else that depends only on time.
+//!
+//! Locks are taken in this order: queue, admission control, the channel's flow state, the
+//! connection's signal mailbox. A staging lock is never taken under an admission lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,29 +56,30 @@ use crate::resources::memory::MemoryTree;
 use crate::resources::trim::FreedMemory;
 use crate::stats::flow::FlowTally;
 
-/// How publishers are held. Sizes in bytes, times in milliseconds.
+/// The options of flow control. Sizes are in bytes and times in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct FlowOptions {
-    /// Longest time that a message waits for a queue that does not say its own.
+    /// The longest time that a message stays parked, unless its queue sets its own timeout.
     pub hold_timeout_ms: u64,
-    /// What one channel may have parked, and when it is spoken about.
+    /// The limits on what one channel may park, and its logging and grace intervals.
     pub bounds: HoldBounds,
-    /// What all channels together may have parked in memory.
+    /// The limit on the parked bytes of all channels in memory.
     pub parked_memory_max_bytes: u64,
-    /// What all channels together may have parked on disk.
+    /// The limit on the parked bytes of all channels on disk.
     pub parked_disk_max_bytes: u64,
-    /// Memory of the process above which publishers wait; `None` is no limit.
+    /// The memory use of the process above which publishers are blocked. `None` means unlimited.
     // rabbitmq: vm_memory_high_watermark
     pub memory_limit_bytes: Option<u64>,
-    /// The producers' share of that memory in percent; 0 makes one pool of both sides.
+    /// The producers' share of that memory in percent. With 0, producers and consumers share one
+    /// pool.
     // ActiveMQ: producerSystemUsagePortion
     pub producer_percent: u64,
-    /// Part of the producers' memory in percent from which on messages beyond their queue's share leave
-    /// memory for the disk, so that it seldom comes to holding anybody; 0 is never.
+    /// The percentage of the producers' memory above which queues over their share are paged out to
+    /// disk, so that publishers rarely have to be held. 0 disables this.
     // ActiveMQ: cursorMemoryHighWaterMark
     pub page_out_percent: u64,
-    /// Free space of the data directory's file system below which publishers wait;
-    /// `observe::RESERVE_FOR_ACKS_BYTES` come on top.
+    /// The free space on the data directory's file system below which publishers are blocked.
+    /// `admin::RESERVE_FOR_ACKS_BYTES` is added to it.
     // rabbitmq: disk_free_limit
     pub disk_free_limit_bytes: u64,
 }
@@ -65,10 +99,10 @@ impl Default for FlowOptions {
     }
 }
 
-/// The node's part of flow control.
+/// The node-wide state of flow control.
 pub(crate) struct Flow {
     pub(crate) options: FlowOptions,
-    /// What connections that open now are judged by.
+    /// The policy that chooses the flow signals for new connections.
     pub(crate) levers: RwLock<Levers>,
     pub(crate) alarms: Alarms,
     pub(crate) freed: Arc<Mutex<FreedMemory>>,
@@ -77,17 +111,18 @@ pub(crate) struct Flow {
     pub(crate) parked_disk_bytes: AtomicU64,
     pub(crate) incoming_disk_bytes: AtomicU64,
     pub(crate) uncommitted_disk_bytes: AtomicU64,
-    /// Queues that hold their publishers for the memory of a part that they take too much of.
-    /// Bounded by the queues.
+    /// Queues that hold their publishers because they exceed their share of a full memory pool.
+    /// Bounded by the number of queues.
     pub(crate) guilty: Mutex<FxHashSet<QueueId>>,
-    /// Queues whose consumers get no more than their share of the consumers' part. Bounded by the
-    /// queues.
+    /// Queues whose consumers are limited to their share of the consumers' memory. Bounded by the
+    /// number of queues.
     pub(crate) rationed: Mutex<FxHashSet<QueueId>>,
-    /// Queues that something waits for, or that owe a word. Bounded by the queues.
+    /// Queues with parked messages or an unreported overfull/underfull change. Bounded by the
+    /// number of queues.
     pub(crate) watched: Mutex<FxHashSet<QueueId>>,
-    /// Some connection published during an alarm and has not heard of its end.
+    /// Whether any connection was blocked by an alarm and has not been unblocked yet.
     pub(crate) sessions_alarmed: AtomicBool,
-    /// Channels that are held. Bounded by the channels.
+    /// The held channels. Bounded by the number of channels.
     held: Mutex<FxHashMap<HolderId, Arc<Holder>>>,
 }
 
@@ -118,12 +153,12 @@ impl Flow {
         }
     }
 
-    /// The patrol is to look at this queue.
+    /// Adds a queue to those that the flow monitor polls.
     pub(crate) fn watch(&self, queue: QueueId) {
         self.watched.lock().insert(queue);
     }
 
-    /// The connection publishes; during an alarm it waits for its end.
+    /// Called when a connection publishes. During an alarm, blocks the connection until it clears.
     pub(crate) fn note_alarm(&self, session: &SessionShared) {
         if let Some(reason) = self.alarms.reason() {
             session.flow.alarm(&session.signals, reason);
@@ -143,21 +178,21 @@ impl Flow {
         self.held.lock().values().cloned().collect()
     }
 
-    /// Whether the node has room in memory for a message that waits, beside so many staged bytes.
+    /// Returns whether the node can park a message in memory, in addition to `staged_bytes`.
     pub(super) fn has_memory(&self, bytes: u64, staged_bytes: u64) -> bool {
         self.memory.parked.used() + bytes <= self.options.parked_memory_max_bytes
             && self.memory.lets_wait(bytes + staged_bytes)
     }
 
-    /// Whether the node has room on disk for a message that waits.
+    /// Returns whether the node can park a message on disk.
     pub(super) fn has_disk(&self, bytes: u64) -> bool {
         !self.alarms.is_low_on_disk()
             && self.parked_disk_bytes.load(Ordering::Relaxed) + bytes
                 <= self.options.parked_disk_max_bytes
     }
 
-    /// Refuses a commit that might have to wait while earlier commits have already exceeded the
-    /// disk space for waiting messages.
+    /// Refuses a commit that might have to be parked while earlier commits have already exceeded
+    /// the disk limit for parked messages.
     pub(crate) fn check_room_for_commit(&self) -> Result<(), Refusal> {
         let limit = self.options.parked_disk_max_bytes;
         if self.parked_disk_bytes.load(Ordering::Relaxed) <= limit {
@@ -167,7 +202,7 @@ impl Flow {
         Err(Refusal::TableFull { what, limit })
     }
 
-    /// Bytes that wait in memory and on disk.
+    /// Returns the parked bytes in memory and on disk.
     pub(crate) fn parked_bytes(&self) -> (u64, u64) {
         (
             self.memory.parked.used(),

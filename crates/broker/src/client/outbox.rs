@@ -1,116 +1,119 @@
-//! The way out of the broker towards one connection.
+//! The interface through which the broker sends to a connection.
 //!
-//! The broker decides what leaves and in which order; whoever implements [`Outbox`] turns it into
-//! bytes. Nothing here knows frames or sockets.
+//! The broker decides what is sent and in which order. The implementation of [`Outbox`] encodes it,
+//! so this crate knows neither frames nor sockets.
+//!
+//! A *turn* is one unit of a thread's work, such as processing one socket read. Within [`turn`],
+//! outboxes are not flushed after each push, but once at the end.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use crate::format::message_view::MessageView;
 
-/// Outboxes that a thread writes itself at the end of a turn. With more, their writers are woken: they work
-/// side by side.
+/// The most outboxes that a thread flushes itself at the end of a turn. With more, it wakes their
+/// writer tasks, which run in parallel.
 const WRITTEN_HERE_MAX: usize = 4;
 
-/// Bytes waiting in an outbox above which no more deliveries are dispatched to its connection.
+/// The pending bytes in an outbox above which no more deliveries are dispatched to its connection.
 pub const OUTBOX_MARK: usize = 1 << 20;
 
-/// One thing that leaves on a channel.
+/// One method that the broker sends on a channel.
 #[derive(Clone, Copy, Debug)]
 pub enum Outgoing<'a> {
     /// A delivery to a consumer.
     Deliver {
         /// The consumer's tag.
         consumer_tag: &'a str,
-        /// Number of the delivery on its channel.
+        /// The delivery's number on its channel.
         delivery_tag: u64,
-        /// Whether it was handed out before.
+        /// Whether the message may have been delivered before.
         redelivered: bool,
         /// The message.
         message: MessageView<'a>,
     },
-    /// Publishes up to or at `delivery_tag` are safe.
+    /// Confirms the publish `delivery_tag`, or all up to it.
     Ack {
-        /// Publish number.
+        /// The publish's sequence number.
         delivery_tag: u64,
-        /// All outstanding ones up to this number.
+        /// Whether this covers all outstanding publishes up to that number.
         multiple: bool,
     },
-    /// Publishes up to or at `delivery_tag` were refused.
+    /// Rejects the publish `delivery_tag`, or all up to it.
     Nack {
-        /// Publish number.
+        /// The publish's sequence number.
         delivery_tag: u64,
-        /// All outstanding ones up to this number.
+        /// Whether this covers all outstanding publishes up to that number.
         multiple: bool,
     },
-    /// A mandatory publish that found no queue.
+    /// Returns a mandatory publish that was routed to no queue.
     Return {
         /// The message as published.
         message: MessageView<'a>,
     },
-    /// A mandatory publish that a queue refused: it is full, and the message could not wait.
+    /// Returns a mandatory publish whose queue is full and that could not be parked.
     ReturnFull {
         /// The message as published.
         message: MessageView<'a>,
         /// The queue's name.
         queue: &'a str,
     },
-    /// A commit that had to wait for a queue is done.
+    /// Completes a `tx.commit` that had to wait for a queue.
     CommitOk,
-    /// The consumer is gone without having asked for it.
+    /// Notifies the client that the broker has cancelled a consumer.
     CancelConsumer {
         /// The consumer's tag.
         consumer_tag: &'a str,
     },
 }
 
-/// What has left on a connection since it was opened.
+/// The write counters of a connection since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sent {
-    /// Octets written.
+    /// The bytes written.
     pub octets: u64,
-    /// Writes.
+    /// The number of writes.
     pub writes: u64,
-    /// Octets that wait to be written.
+    /// The bytes that wait to be written.
     pub pending_octets: u64,
 }
 
 /// A connection's write side.
 pub trait Outbox: Send + Sync {
-    /// Appends in order; never waits. Answers the bytes that wait to be written afterwards.
+    /// Appends `out` in order, without blocking. Returns the bytes that then wait to be written.
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize;
 
-    /// Bytes that wait to be written.
+    /// Returns the bytes that wait to be written.
     fn waiting_bytes(&self) -> usize {
         self.push(0, &[])
     }
 
-    /// What has left; nothing where nobody counts.
+    /// Returns the write counters. They are zero if the implementation keeps none.
     fn sent(&self) -> Sent {
         Sent::default()
     }
 }
 
-/// An outbox that a thread may write without its writer.
+/// An outbox that the calling thread can flush without waking its writer task.
 pub trait Fillable: Send + Sync {
-    /// Writes what waits without waiting for room; what is left goes to the writer.
+    /// Writes as much as possible without blocking, and leaves the rest to the writer task.
     fn write_now(&self);
 
-    /// Whether so much waits that writing it takes a while.
+    /// Returns whether so much is pending that writing it takes a while.
     fn is_bulky(&self) -> bool;
 
-    /// Leaves all of it to the writer.
+    /// Leaves all pending bytes to the writer task.
     fn wake_writer(&self);
 }
 
 type Filled = Vec<Arc<dyn Fillable>>;
 
 thread_local! {
-    /// What this thread has filled in its turn; `None` between turns.
+    /// The outboxes that this thread has filled in its current turn. `None` between turns.
     static FILLED: RefCell<Option<Filled>> = const { RefCell::new(None) };
 }
 
-/// Ends the turn also when the work panics.
+/// Ends the turn when dropped, even if the work panics.
 struct Turn;
 
 impl Drop for Turn {
@@ -119,27 +122,29 @@ impl Drop for Turn {
         if filled.len() > WRITTEN_HERE_MAX {
             return filled.iter().for_each(|outbox| outbox.wake_writer());
         }
-        // A confirm lets its publisher go on while deliveries are being written.
+        // Flush the small outboxes first, so that a confirm unblocks its publisher while deliveries
+        // are still being written.
         let slight = filled.extract_if(.., |outbox| !outbox.is_bulky());
         slight.for_each(|outbox| outbox.write_now());
         filled.iter().for_each(|outbox| outbox.write_now());
     }
 }
 
-/// Does work that fills outboxes, and writes each of them once at the end: a small answer needs no other
-/// thread to wake up. No lock may be held.
+/// Runs `work` as a turn, and then flushes each outbox that it filled once. A small reply thus
+/// needs no other thread to wake up. The caller must not hold a lock.
 pub fn turn(work: impl FnOnce()) {
     let is_outermost = FILLED.with_borrow_mut(|filled| {
         let is_outermost = filled.is_none();
         filled.get_or_insert_default();
         is_outermost
     });
-    // Made only if it is: one that is dropped ends the turn.
+    // Create the guard only in the outermost call, because dropping one ends the turn.
     let _turn = if is_outermost { Some(Turn) } else { None };
     work();
 }
 
-/// An outbox that was empty has something to write. Answers whether that waits for the end of a turn.
+/// Called when an empty outbox receives data. Returns true if its flush is deferred to the end of
+/// the current turn.
 pub fn is_left_to_turn(outbox: impl FnOnce() -> Option<Arc<dyn Fillable>>) -> bool {
     FILLED.with_borrow_mut(|filled| match filled {
         Some(filled) => outbox().map(|outbox| filled.push(outbox)).is_some(),

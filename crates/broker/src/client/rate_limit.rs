@@ -14,10 +14,11 @@ use super::connection_state::SessionShared;
 use crate::base::clock;
 use crate::base::limits::{CONNECTION_RATES_MAX, PUBLISH_RATES_MAX};
 
-/// Longest wait of a connection that comes too soon; later ones are refused.
+/// The longest delay for a connection that exceeds the rate. If it would wait longer, it is
+/// refused.
 const CONNECTION_WAIT_MS_MAX: u64 = 5_000;
 
-/// How fast connections come, for each user and vhost with a limit.
+/// The connection rate limiters of the users and vhosts that have a limit.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionRates(Mutex<HashMap<Tenant, RateGate>>);
 
@@ -26,7 +27,7 @@ impl ConnectionRates {
         self.0.lock().remove(tenant);
     }
 
-    /// Takes a place at the gate of one tenant.
+    /// Reserves a slot in a tenant's connection rate. Returns how long the connection must wait.
     pub(crate) fn enter(&self, tenant: &Tenant, per_second: u64) -> Result<Duration, Refusal> {
         let refused = || Refusal::TenantLimit {
             what: TenantThing::ConnectionRate,
@@ -45,11 +46,11 @@ impl ConnectionRates {
     }
 }
 
-/// Longest time that one message can make its publishers wait, in microseconds: one that is much
-/// larger than the bytes of a second must not stop them for hours.
+/// The longest delay that one message can cause, in microseconds. A message that is much larger
+/// than the limit per second must not stop its publishers for hours.
 const PUBLISH_WAIT_US_MAX: u64 = 60_000_000;
 
-/// A rate that a channel's publishes are charged to, with all others of its holder.
+/// A publish rate limit that applies to a channel. All channels of the tenant share its limiter.
 pub(crate) struct Pace {
     pub(crate) what: TenantThing,
     pub(crate) holder: Tenant,
@@ -58,7 +59,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Charges a publish; answers until when its connection has to wait.
+    /// Charges a publish. Returns a throttle if its connection must wait.
     fn charge(&self, now_us: u64, body_bytes: usize) -> Option<Paced> {
         let amount = match self.what {
             TenantThing::PublishBytesRate => body_bytes as u64,
@@ -77,24 +78,24 @@ impl Pace {
     }
 }
 
-/// A connection waits, since somebody published as much as a limit allows.
+/// A pause of a connection whose tenant has reached a publish rate limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Paced {
-    /// Until then, in microseconds since the epoch.
+    /// The end of the pause, in microseconds since the Unix epoch.
     until_us: u64,
-    /// The limit, as a refusal would name it.
+    /// The limit, in the form of a refusal.
     why: Refusal,
 }
 
 impl Paced {
-    /// How much longer it waits, and why; `None` if it need not any more.
+    /// Returns the remaining time and the reason, or `None` if the pause is over.
     pub(crate) fn left(&self) -> Option<(Duration, Refusal)> {
         let left_us = self.until_us.checked_sub(clock::now_us())?;
         Some((Duration::from_micros(left_us.max(1)), self.why.clone()))
     }
 }
 
-/// Charges a publish to all its paces; the longest wait becomes the session's.
+/// Charges a publish to all of its limits, and throttles the connection for the longest delay.
 pub(crate) fn charge(paces: &[Pace], session: &SessionShared, body_bytes: usize) {
     let now_us = clock::now_us();
     let waits = paces
@@ -105,11 +106,11 @@ pub(crate) fn charge(paces: &[Pace], session: &SessionShared, body_bytes: usize)
     }
 }
 
-/// How much is published, for each user and vhost with a limit.
+/// The publish rate limiters of the users and vhosts that have a limit.
 #[derive(Debug, Default)]
 pub(crate) struct PublishRates(Mutex<HashMap<(TenantThing, Tenant), SharedGate>>);
 
-/// A rate that all channels of its holder are charged to.
+/// A limiter that all channels of a tenant share.
 type SharedGate = Arc<Mutex<RateGate>>;
 
 impl PublishRates {

@@ -1,6 +1,6 @@
-//! What the broker tells a connection besides messages: closes, alarms, flow.
+//! Control signals from the broker to a connection: closes, alarms and flow control.
 //!
-//! A mailbox with one waiting reader (the connection's task). Nobody waits to put something in.
+//! Each connection has a mailbox, which only its own task reads. Sending never blocks.
 
 use std::collections::VecDeque;
 
@@ -10,30 +10,30 @@ use tokio::sync::Notify;
 
 use crate::base::limits::SIGNALS_MAX;
 
-/// One thing a connection must do because the broker says so.
+/// An action that the broker requests from a connection.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Signal {
     /// Close the channel with this reason.
     CloseChannel {
-        /// The channel.
+        /// The channel number.
         number: u16,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
     /// Close the connection with this reason.
     CloseConnection {
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
-    /// Publishing is stopped by an alarm; the text names it.
+    /// Send `connection.blocked` with this reason.
     Blocked(String),
-    /// The last alarm is over.
+    /// Send `connection.unblocked`.
     Unblocked,
     /// Ask the client to pause or resume publishing on a channel.
     Flow {
-        /// The channel.
+        /// The channel number.
         channel: u16,
-        /// Whether it may publish.
+        /// Whether the client may publish.
         active: bool,
     },
 }
@@ -46,8 +46,8 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Leaves a signal. Beyond [`SIGNALS_MAX`] the oldest is dropped: a connection that does not
-    /// listen any more is on its way out.
+    /// Adds a signal. Beyond [`SIGNALS_MAX`] the oldest one is dropped, because a connection that
+    /// no longer reads its signals is already closing.
     pub(crate) fn send(&self, signal: Signal) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= SIGNALS_MAX {
@@ -58,7 +58,8 @@ impl Signals {
         self.arrived.notify_one();
     }
 
-    /// The channel is closed: nothing that was meant for it must reach its successor.
+    /// Drops the signals for a closed channel, so that they cannot reach a new channel with the
+    /// same number.
     pub(crate) fn forget_channel(&self, closed: u16) {
         self.waiting.lock().retain(|signal| match signal {
             Signal::CloseChannel { number, .. } => *number != closed,
@@ -67,7 +68,7 @@ impl Signals {
         });
     }
 
-    /// The next signal; cancelling the wait loses nothing.
+    /// Waits for the next signal. This is cancel safe.
     pub(crate) async fn next(&self) -> Signal {
         loop {
             if let Some(signal) = self.waiting.lock().pop_front() {

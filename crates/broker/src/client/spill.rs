@@ -1,5 +1,7 @@
-//! A channel's parked messages that memory has no room for: one nameless file, which the system
-//! takes back when the channel, or the whole process, is gone.
+//! The spill file for a channel's parked messages that do not fit in memory.
+//!
+//! The file has no name, so the operating system frees it when the channel closes or the process
+//! exits.
 
 use std::fs::File;
 use std::io;
@@ -8,15 +10,15 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-/// Where a message lies in its file.
+/// The position of a message in a spill file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spot {
     at: u64,
     len: u32,
 }
 
-/// A file of messages that wait. It starts anew whenever it is empty, so it grows beyond what is
-/// live only while something stays in it.
+/// An append-only file of parked messages. It is discarded whenever it has no live message, so it
+/// grows beyond its live bytes only while some message stays in it.
 #[derive(Debug, Default)]
 pub(crate) struct SpillFile {
     file: Option<File>,
@@ -25,12 +27,12 @@ pub(crate) struct SpillFile {
 }
 
 impl SpillFile {
-    /// Bytes of the file, live or not.
+    /// Returns the length of the file, including released messages.
     pub(crate) fn len(&self) -> u64 {
         self.end
     }
 
-    /// Writes a message, given in parts, behind the others.
+    /// Appends a message, which is the concatenation of `parts`.
     pub(crate) fn write(&mut self, dir: &Path, parts: &[&[u8]]) -> io::Result<Spot> {
         let file = match &self.file {
             Some(file) => file,
@@ -57,7 +59,7 @@ impl SpillFile {
         Ok(bytes.into())
     }
 
-    /// A message is not wanted any more.
+    /// Releases a message that is no longer needed.
     pub(crate) fn release(&mut self, spot: Spot) {
         self.live -= u64::from(spot.len);
         if self.live == 0 {

@@ -1,4 +1,4 @@
-//! Which vhosts the firehose traces, and the copies that it makes of their messages.
+//! The firehose tracer: which vhosts are traced, and the trace copies of their messages.
 //!
 //! `engine::firehose` publishes the copies.
 
@@ -15,16 +15,16 @@ use super::channel_state::Holder;
 use crate::format::blind_copies::BLIND_COPIES;
 use crate::format::message_view::MessageView;
 
-/// Where copies are published.
+/// The exchange to which trace copies are published.
 pub(crate) const TRACE_EXCHANGE: &str = "amq.rabbitmq.trace";
 
-/// Bytes that a routing key can have.
+/// The maximum length of a routing key.
 const KEY_BYTES_MAX: usize = 255;
 
-/// Which vhosts are traced.
+/// The set of traced vhosts.
 #[derive(Debug)]
 pub(crate) struct Firehose {
-    /// What the copies call this node.
+    /// The value of the `node` header in trace copies.
     node_name: String,
     any: AtomicBool,
     vhosts: RwLock<Vec<VhostName>>,
@@ -39,12 +39,12 @@ impl Firehose {
         }
     }
 
-    /// Whether messages of this vhost are copied.
+    /// Returns whether the vhost is traced.
     pub(crate) fn runs_in(&self, vhost: &VhostName) -> bool {
         self.any.load(Ordering::Relaxed) && self.vhosts.read().contains(vhost)
     }
 
-    /// Goes by what the metadata says.
+    /// Updates the set of traced vhosts from the metadata.
     pub(crate) fn adjust(&self, metadata: &Metadata) {
         let traced = metadata.vhosts().filter(|vhost| vhost.record().tracing);
         let traced: Vec<VhostName> = traced.map(|vhost| vhost.name().clone()).collect();
@@ -54,7 +54,7 @@ impl Firehose {
     }
 }
 
-/// A copy about to be published.
+/// A trace copy that is ready to be published.
 #[derive(Debug)]
 pub(crate) struct TraceCopy {
     pub(crate) key: String,
@@ -63,7 +63,7 @@ pub(crate) struct TraceCopy {
 }
 
 impl TraceCopy {
-    /// Of a message that a client has published. `queues` are those that it goes to.
+    /// Creates the copy of a published message. `queues` are the queues that it was routed to.
     pub(crate) fn published(
         firehose: &Firehose,
         holder: &Holder,
@@ -81,7 +81,7 @@ impl TraceCopy {
         )
     }
 
-    /// Of a message that a client is handed.
+    /// Creates the copy of a delivered message.
     pub(crate) fn delivered(
         firehose: &Firehose,
         holder: &Holder,
@@ -94,7 +94,7 @@ impl TraceCopy {
         Self::of(firehose, holder, message, key, ("redelivered", redelivered))
     }
 
-    /// `None` for a message that is a copy itself, or was one.
+    /// Returns `None` for a message that is itself a trace copy, or the dead letter of one.
     fn of(
         firehose: &Firehose,
         holder: &Holder,
@@ -127,7 +127,7 @@ impl TraceCopy {
     }
 }
 
-/// Whether a message is a copy, or the dead letter of one.
+/// Returns whether a message is a trace copy, or the dead letter of one.
 fn is_copy(exchange: &str, properties: Properties<'_>) -> bool {
     exchange == TRACE_EXCHANGE
         || properties
@@ -135,7 +135,7 @@ fn is_copy(exchange: &str, properties: Properties<'_>) -> bool {
             .is_some_and(|first| first.as_str() == Some(TRACE_EXCHANGE))
 }
 
-/// Its key, and those of its copies.
+/// Returns the message's routing key, followed by the keys in its `CC` and `BCC` headers.
 fn routing_keys(message: &MessageView<'_>) -> Vec<Value> {
     let key = message.routing_key.bytes();
     let headers = Properties::trusted(message.properties).headers();
@@ -149,7 +149,7 @@ fn text(octets: &[u8]) -> Value {
     Value::LongString(octets.into())
 }
 
-/// The properties as a table, of those that are set: the last one first.
+/// Returns the properties that are set as a table, in reverse wire order.
 // rabbitmq: rabbit_trace
 fn told_properties(properties: Properties<'_>) -> Table {
     let headers = properties.headers().ok().flatten().map(|mut headers| {

@@ -1,11 +1,12 @@
-//! Deliveries that a user, or a vhost, has in hand: counted for those that have a limit, and
-//! nowhere else.
+//! Enforces `max-unacked`, the limit on the unacked deliveries of a tenant (a user or a vhost).
+//! Only tenants with a limit are counted.
 //!
-//! A channel takes a place for each delivery on its way to it, and tells the counts whenever its
-//! unacked deliveries have changed. At the limit, consumers are passed over like those without
-//! credit, and wait here until a place is free. Each node counts its own clients; a queue that
-//! another node leads may go beyond the limit by what is under way from there. Must not know when
-//! deliveries are settled, or how.
+//! Before each delivery, the queue reserves a slot in the channel's quotas ([`reserve_or_wait`]).
+//! The channel updates the quotas whenever its unacked deliveries change. At the limit, a consumer
+//! is skipped like one without credit, and waits in the [`UnackedQuota`] until a slot is free.
+//!
+//! Each node counts only its own clients. A queue that another node leads can exceed the limit by
+//! the deliveries in flight from that node.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -21,21 +22,21 @@ use smallvec::SmallVec;
 use super::channel_state::{Deliveries, Holder};
 use crate::base::limits::WAITING_KEPT;
 
-/// What one tenant has in hand, and who waits for it to become less.
+/// The count and limit of one tenant's unacked deliveries, and the consumers that wait for a slot.
 pub(crate) struct InHand {
     holder: Tenant,
     pub(crate) limit: AtomicU64,
     count: AtomicU64,
     waiting: Mutex<Waiting>,
     any_waiting: AtomicBool,
-    /// Somebody is about to let in those who wait.
+    /// Whether a thread is currently resuming the waiting consumers.
     is_waking: AtomicBool,
 }
 
-/// Consumers that wait, in the order in which they came.
+/// The waiting consumers, in order of arrival.
 struct Waiting {
     line: VecDeque<Waiter>,
-    /// The length at which those of deleted queues are looked for.
+    /// The length at which the consumers of deleted queues are removed next.
     look_at: usize,
 }
 
@@ -108,20 +109,20 @@ impl InHand {
         next
     }
 
-    /// Tells those who look without the lock whether somebody waits.
+    /// Updates the flag that is read without the lock.
     fn tell_any(&self, waiting: &Waiting) {
         self.any_waiting
             .store(!waiting.line.is_empty(), Ordering::SeqCst);
     }
 
-    /// Lets consumers go on, one after the other, while there is room.
+    /// Resumes the waiting consumers in order while the quota has capacity.
     pub(crate) fn wake(&self, resume: impl Fn(QueueId, ConsumerId)) {
         let is_due = || self.any_waiting.load(Ordering::SeqCst) && self.has_room();
-        // Whoever wakes looks once more when it is done, so that one at a time is enough; a call
-        // from within a consumer's dispatch ends here.
+        // One thread at a time is enough, because it checks again when it is done. This also stops
+        // a recursive call from a consumer's dispatch.
         while is_due() && !self.is_waking.swap(true, Ordering::SeqCst) {
-            // Those who are there now: one who waits for somebody else's room comes back at the end
-            // of the line.
+            // Visit only the current waiters. One that is blocked by another quota is appended
+            // again.
             let mut left = self.waiting.lock().line.len();
             while left > 0
                 && let Some(waiter) = self.next()
@@ -134,21 +135,21 @@ impl InHand {
     }
 }
 
-/// The counts that a channel's deliveries are part of: none, of its user, of its vhost, or both.
+/// The quotas that apply to a channel: its user's, its vhost's, both or none.
 pub(crate) type Counts = SmallVec<[Arc<InHand>; 2]>;
 
-/// A channel's part in them.
+/// One channel's contribution to its quotas.
 #[derive(Default)]
 pub(crate) struct Share {
     pub(crate) counts: Counts,
-    /// What they were told.
+    /// The number that the quotas currently count for this channel.
     told: u64,
-    /// Places of deliveries that are on their way to the channel.
+    /// Slots that are reserved for deliveries on their way to the channel.
     coming: u64,
 }
 
 impl Share {
-    /// Takes a place for a delivery, or answers which count is full.
+    /// Reserves a slot for a delivery in every quota, or returns the quota that is exhausted.
     pub(crate) fn take(&mut self) -> Result<(), Arc<InHand>> {
         for (at, count) in self.counts.iter().enumerate() {
             if !count.take() {
@@ -170,7 +171,7 @@ impl Share {
         }
         let now = in_hand as u64 + self.coming;
         for count in &self.counts {
-            // Less than before wraps, and is taken off.
+            // A decrease wraps around, so the addition subtracts it.
             count
                 .count
                 .fetch_add(now.wrapping_sub(self.told), Ordering::SeqCst);
@@ -190,25 +191,27 @@ impl Share {
 }
 
 impl Deliveries {
-    /// Tells the counts that the unacked deliveries have changed.
+    /// Updates the quotas after the unacked deliveries have changed.
     pub(crate) fn tell(&mut self) {
         self.share.tell(self.unacked.in_hand());
     }
 
-    /// So many deliveries that had a place are among the unacked ones now.
+    /// Records that this many deliveries with a reserved slot are now among the unacked ones.
     pub(crate) fn arrived(&mut self, deliveries: usize) {
         self.share.coming = self.share.coming.saturating_sub(deliveries as u64);
         self.tell();
     }
 
-    /// The channel ends: what it has in hand is nobody's. Answers the counts that have room by it.
+    /// Releases all slots of a closing channel. Returns the quotas that have gained capacity.
     pub(crate) fn end_share(&mut self) -> Counts {
         self.share.replace(Counts::new(), 0)
     }
 }
 
-/// Whether a consumer may be handed a message; takes the place that it needs. Runs under the
-/// queue's lock; once that is free, those who wait at `looked_at` have to be woken.
+/// Reserves a slot for a delivery to the consumer and returns true, or makes the consumer wait and
+/// returns false.
+///
+/// Runs under the queue's lock. After releasing it, the caller must wake the quotas in `looked_at`.
 pub(crate) fn may_take(
     queue: QueueId,
     (holder, consumer): (&Arc<Holder>, ConsumerId),
@@ -225,7 +228,8 @@ pub(crate) fn may_take(
         holder: holder.id,
     };
     count.wait(waiter, exists);
-    // All of them: the place that was given back may be the one that somebody else waits for.
+    // Wake all of the quotas: another consumer may be waiting for a slot that the failed
+    // reservation took and released again.
     for count in &deliveries.share.counts {
         if !looked_at.iter().any(|known| Arc::ptr_eq(known, count)) {
             looked_at.push(count.clone());
@@ -235,7 +239,7 @@ pub(crate) fn may_take(
 }
 
 impl Holder {
-    /// The limit that keeps its consumers waiting.
+    /// Returns the exhausted limit that keeps the channel's consumers waiting, if there is one.
     pub(crate) fn full_hands(&self) -> Option<Refusal> {
         let deliveries = self.deliveries.lock();
         let mut counts = deliveries.share.counts.iter();
@@ -245,21 +249,22 @@ impl Holder {
     }
 }
 
-/// Limits of what is in hand.
+/// The quotas of all tenants that have a `max-unacked` limit.
 #[derive(Default)]
 pub(crate) struct InHandLimits {
     pub(crate) counts: Mutex<HashMap<Tenant, Arc<InHand>>>,
-    /// How many there are.
+    /// The number of quotas, readable without the lock.
     pub(crate) known: AtomicUsize,
 }
 
 impl InHandLimits {
-    /// Whether anybody has such a limit.
+    /// Returns whether any tenant has a quota.
     pub(crate) fn any(&self) -> bool {
         self.known.load(Ordering::Acquire) > 0
     }
 
-    /// Sets or lifts the limit of a tenant that is counted. Returns its count, which the caller wakes.
+    /// Changes or removes the limit of a tenant that has a quota. Returns the quota, which the
+    /// caller must wake.
     pub(crate) fn set_limit(&self, tenant: &Tenant, limit: Option<u64>) -> Option<Arc<InHand>> {
         let count = {
             let mut counts = self.counts.lock();
@@ -277,19 +282,19 @@ impl InHandLimits {
         })
     }
 
-    /// Returns the limit under which a tenant is counted, if it is.
+    /// Returns the limit of a tenant's quota, if it has one.
     pub(crate) fn limit_of(&self, tenant: &Tenant) -> Option<u64> {
         let count = self.counts.lock().get(tenant).cloned();
         count.map(|count| count.limit.load(Ordering::SeqCst))
     }
 
-    /// Puts a channel's deliveries into the counts of the tenants that `limits` returns.
+    /// Assigns a channel to the quotas of the tenants that `limits` returns.
     pub(crate) fn assign(
         &self,
         holder: &Holder,
         limits: impl FnOnce() -> SmallVec<[(Tenant, u64); 2]>,
     ) {
-        // Under the table's lock, so that whoever comes later has read later.
+        // Read the limits under the table's lock, so that a later caller also sees later limits.
         let mut table = self.counts.lock();
         let counts = limits().into_iter().map(|(tenant, limit)| {
             let count = table

@@ -1,19 +1,19 @@
-//! The queues that a channel has taken from. They may be thousands, and reply queues come and go for years.
+//! The set of queues that a channel has consumed or fetched from.
 //!
-//! Knows queues by number; not what the channel has of them.
+//! A channel can use thousands of queues, and can create and delete reply queues for years, so
+//! deleted queues are swept from the set.
 
 use std::collections::BTreeSet;
 
 use broker_core::metadata::QueueId;
 
-/// Fewer are not looked through for those that are gone.
+/// The smallest size at which the set is swept.
 const SWEPT_FROM: usize = 32;
 
-/// At most [`SWEPT_FROM`], or twice as many as existed when it looked last.
+/// Holds at most [`SWEEP_MIN`] queues, or twice as many as the last sweep left.
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
     queues: BTreeSet<QueueId>,
-    /// How many existed then.
     existed: usize,
 }
 
@@ -25,7 +25,7 @@ impl Touched {
         }
     }
 
-    /// From the one that was declared first.
+    /// Returns the queues in order of declaration.
     pub(crate) fn to_vec(&self) -> Vec<QueueId> {
         self.queues.iter().copied().collect()
     }
