@@ -1,9 +1,22 @@
-//! A queue of the running node: the machine that decides, behind a lock, and what follows from
-//! its decisions.
+//! A running queue: the state machine of `broker-core` behind a lock, and the code that executes
+//! its effects.
 //!
-//! Whoever has work for a queue runs it inline; there is no task per queue. One queue lock at a
-//! time, never across an await; lock order queue, then staging, then holder, then outbox. What
-//! needs another queue (dead letters) or the metadata (deletion) is handed back in [`After`].
+//! A queue has no task. The thread that has work for it takes its lock, calls the machine,
+//! dispatches messages to consumers and executes the resulting effects. Most operations do that
+//! through `Queue::with_machine`. [`QueueDriver`] says how commands reach a queue, and
+//! [`QueueContext`] has the node's services that it uses.
+//!
+//! A thread holds one queue lock at a time, and never across an await. The lock order is queue,
+//! staging, channel, outbox. Work that needs another queue (dead letters) or the metadata
+//! (deletion) is returned in [`Deferred`], and `engine` runs it after the lock is released.
+//!
+//! | Subject | Modules |
+//! |---|---|
+//! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
+//! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
+//! | Removing | `effects`, `dead_letter`, `purge` |
+//! | Durability | `persist`, `lazy_load`, `unreadable` |
+//! | Replication | `leadership`, `delivery_watermark`, `peer_events` |
 
 mod ack_timeout;
 pub(crate) mod admission;
@@ -67,21 +80,21 @@ use crate::stats::incidents::IncidentKind;
 pub(crate) use self::enqueue::Arrivals;
 pub(crate) use self::unreadable::Unreadable;
 
-/// Which driver a queue has.
+/// How commands reach a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Transient: effects at once, nothing is logged.
+    /// Commands take effect at once, and nothing is logged.
     Inline,
-    /// Durable on this node only: commands go through this group first.
+    /// The queue is durable on this node only. Commands are first logged in this group.
     Group(u32),
-    /// Kept by the members of this replica group, which commands go through first.
+    /// The queue is replicated. Commands are first committed by this replica group.
     Replicated(u32),
-    /// It lives on another node, which this lane leads to.
+    /// The queue lives on another node, to which commands are forwarded.
     Away(u32),
 }
 
 impl Lane {
-    /// The group whose log has the queue's commands, replicated or not.
+    /// Returns the group whose log holds the queue's commands, whether or not it is replicated.
     #[inline]
     pub(crate) fn group(self) -> Option<u32> {
         match self {
@@ -96,56 +109,59 @@ impl Lane {
     }
 }
 
-/// A queue and its standing in the node.
+/// A queue on this node: its fixed attributes, its admission control and its locked state.
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
     pub(crate) vhost: VhostName,
     pub(crate) name: QueueName,
     pub(crate) kind: QueueKind,
     pub(crate) lane: Lane,
-    /// The node of a classic queue.
+    /// The home node of a classic queue.
     pub(crate) home: broker_core::metadata::NodeId,
     pub(crate) auto_delete: bool,
-    /// Who may come in.
+    /// Decides whether a publish is enqueued or parked.
     pub(crate) gate: Gate,
-    /// The delayed exchange whose messages wait here; then it is no queue that clients see.
+    /// Set if this is the store of a delayed exchange. Clients cannot see such a queue.
     pub(crate) holds_for: Option<ExchangeName>,
     state: StateLock,
 }
 
-/// What the lock guards.
+/// The state that the queue's lock guards.
 pub(crate) struct QueueState {
     pub(crate) machine: QueueMachine<Content>,
     pub(crate) clients: LazyClients,
-    /// What the log must know of entries that are in segments or were returned.
+    /// The data for the next checkpoint: removed entries in segments, and the state of requeued
+    /// ones.
     pub(crate) ledger: Ledger,
-    /// Neighbours of the last messages that were read from segments, while it has messages and consumers.
+    /// The data that follows the last messages read from segments. Kept only while the queue has
+    /// both messages and consumers.
     pub(crate) read_ahead: Option<Box<ReadAhead>>,
-    /// Boxed as all that most queues never need.
+    /// Boxed, like the other state that most queues never need.
     pub(crate) deaths: Option<Box<QueueDeaths>>,
     pub(crate) storms: Option<Box<Storms>>,
-    /// Dead letters on their way out.
+    /// Dead letters that wait to be published.
     pub(crate) letters: Option<Box<Departing>>,
     scratch: Scratch,
     uncommitted: Option<Box<Uncommitted>>,
     next_inline_id: u64,
     deadline: Option<Timestamp>,
-    /// What came in since the gate was told.
+    /// The messages that were enqueued since the last report to admission control.
     pub(crate) arrived: Load,
-    /// What it keeps in memory.
+    /// The queue's memory use.
     pub(crate) memory: QueueMemory,
     deleted: bool,
-    /// Since when its deletion is decided: nobody new comes in.
+    /// When the queue's deletion was decided. From then on it accepts no new consumers.
     ending_since: Option<Timestamp>,
-    /// It is deleted on condition that it is empty: what comes now is refused, since it would be lost.
+    /// Whether the deletion has the `if-empty` condition. Publishes are then refused, because they
+    /// would be lost.
     ends_empty: bool,
-    /// Whether it is noted that other nodes do not know its figures yet.
+    /// Whether the queue is already marked as having statistics that other nodes have not received.
     pub(crate) has_news: bool,
-    /// What is on disk and not taken in yet.
+    /// The segments that have not been loaded since the start.
     cold: Option<Box<Cold>>,
 }
 
-/// What was read from the segments of each tier and may be wanted next.
+/// The read-ahead buffer of each storage tier.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead {
     stored: Option<Run>,
@@ -161,28 +177,28 @@ impl ReadAhead {
     }
 }
 
-/// What must happen once the queue's lock is free again.
+/// Work that must run after the queue's lock is released.
 #[derive(Default)]
 pub(crate) struct After {
-    /// Whether dead letters are to be published.
+    /// Whether dead letters wait to be published.
     pub(crate) has_letters: bool,
-    /// What the firehose tells of deliveries.
+    /// The firehose's copies of deliveries.
     pub(crate) trace_copies: Vec<TraceCopy>,
-    /// Entries that the queue refused, for the nacks.
+    /// Entries that the queue refused, whose publishes must be nacked.
     pub(crate) refused: Vec<EntryId>,
     pub(crate) timed_out: Vec<(Arc<Holder>, TimedOut, IncidentKind)>,
-    /// Messages that wait may come in, or channels may be let go.
+    /// Whether parked messages may now be admitted, or held channels released.
     pub(crate) room: bool,
-    /// What consumers were asked for that may have room again.
+    /// Unacked quotas that made a consumer wait, and that may have capacity again.
     pub(crate) full_hands: Counts,
-    /// The queue must go: unused for too long, or its last consumer has left.
+    /// Set if the queue must be deleted: it has expired, or its last consumer has left.
     pub(crate) gone: Option<QueueGone>,
 }
 
-/// A deletion that is decided comes about within this time, or the metadata could not be changed.
+/// A pending deletion completes within this time, or else the metadata change has failed.
 const ENDING_MAX: Millis = Millis(METADATA_MS_MAX + 1_000);
 
-/// How soon a queue goes on that has let others have its lock.
+/// How long a queue yields its lock before it continues dispatching.
 const MOMENT: Millis = Millis(10);
 
 impl Queue {
@@ -221,7 +237,7 @@ impl Queue {
         }
     }
 
-    /// Where its items live on disk.
+    /// Returns the store that holds the queue's data on disk.
     pub(crate) fn store(&self) -> StoreId {
         StoreId(self.id.0)
     }
@@ -230,22 +246,24 @@ impl Queue {
         self.state.lock().machine.counts()
     }
 
-    /// As `counts`, for whoever declares the queue: ready messages and consumers.
+    /// Returns the ready messages and the consumers, for `queue.declare-ok`.
     pub(crate) fn declared_counts(&self) -> (u64, u64) {
         self.state.lock().machine.declared_counts()
     }
 
-    /// Reads or repairs the state without rules: recovery, checkpoints, relocation, listings.
+    /// Gives access to the state without running any rule. Used for recovery, checkpoints,
+    /// relocation and listings.
     pub(crate) fn with_state<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> R {
         f(&mut self.state.lock())
     }
 
-    /// Repairs the state while the node recovers, without taking in what nobody has asked for.
+    /// Like `with_state`, but does not load the queue's segments first. Recovery uses it so that
+    /// unused queues stay unloaded.
     pub(crate) fn while_cold<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> R {
         f(&mut self.state.lock_cold())
     }
 
-    /// Bytes that the length limits of this kind of queue count.
+    /// Returns the bytes of a message that the length limits of this queue type count.
     // rabbitmq: classic queues count bodies, quorum queues properties and bodies.
     pub(crate) fn logical_bytes(&self, Lengths { properties, body }: Lengths) -> u32 {
         match self.kind {
@@ -254,7 +272,7 @@ impl Queue {
         }
     }
 
-    /// Ends deliveries of a channel that the machine knows, one way or the other.
+    /// Acks, requeues or rejects a channel's deliveries in the local state machine.
     pub(crate) fn settle_here(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -265,15 +283,17 @@ impl Queue {
     ) {
         self.act(context, after, |machine, now, effects| {
             let held = machine.settle(now, holder, entries, how, effects);
-            // The others were taken from a node that was out of reach, and their client does not know: it has done
-            // the work. Only a replicated log gives numbers that are sure to mean the same messages still.
+            // The remaining entries were requeued while their node was unreachable. The client does
+            // not know that and has processed them, so settle them anyway. Only in a replicated log
+            // are the ids certain to still name the same messages.
             if (held as usize) < entries.len() && self.lane.is_replicated() {
                 machine.settled_before(now, entries, how, effects);
             }
         });
     }
 
-    /// Clients settled these under an earlier leader, which may not have lived to log it.
+    /// Applies settlements that clients sent to an earlier leader, which may have failed before it
+    /// logged them.
     pub(crate) fn settled_before(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -286,14 +306,15 @@ impl Queue {
         });
     }
 
-    /// Runs one call of the machine, its effects, and a dispatch.
+    /// Locks the queue, runs one call on its state machine, then dispatches and executes the
+    /// effects. Does nothing on a follower or if the queue is deleted.
     fn act(
         self: &Arc<Self>,
         context: &QueueContext,
         after: &mut After,
         call: impl FnOnce(&mut QueueMachine<Content>, Timestamp, &mut Effects<Content>),
     ) {
-        // What a follower decided would be one rule too many: the leader's log says what happens.
+        // Only the leader runs queue rules. Followers apply the results from the log.
         if !context.leads(self.lane) {
             return;
         }
@@ -308,14 +329,16 @@ impl Queue {
         self.run(context, now, &mut state, after);
     }
 
-    /// The queue was declared again or asked for a message: it is in use. Answers whether it stays.
+    /// Marks the queue as used, after a redeclare or a `basic.get`. Returns false if it is being
+    /// deleted.
     pub(crate) fn touch(&self) -> bool {
         let (now, mut state) = (clock::now(), self.state.lock());
         state.machine.touch(now);
         !state.is_ending(now)
     }
 
-    /// What its settings have no room for leaves, and deadlines begin to count. A node that starts does so afterwards.
+    /// Removes the messages that exceed the queue's limits, and starts its deadlines. A node that
+    /// is still starting does this afterwards.
     pub(crate) fn enforce_rules(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
         if context.is_starting() {
             return;
@@ -323,23 +346,24 @@ impl Queue {
         self.act(context, after, QueueMachine::enforce_rules);
     }
 
-    /// Messages that come from here on are taken in under these settings.
+    /// Sets the settings that apply to messages enqueued from now on.
     pub(crate) fn set_rules(&self, settings: &QueueSettings) {
         self.while_cold(|state| state.machine.set_rules(clock::now(), settings));
     }
 
-    /// Nobody is late, and no queue unused, because somebody has set the clock.
+    /// Handles a jump of the wall clock, so that it neither times out a delivery nor expires the
+    /// queue.
     pub(crate) fn clock_was_set(self: &Arc<Self>, context: &QueueContext) {
         let mut state = self.state.lock_cold();
         state.machine.clock_was_set(clock::now());
         self.schedule(context, &mut state);
     }
 
-    /// A deadline of the queue has come.
+    /// Handles the deadlines that are due.
     pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
         self.state.lock().deadline = None;
         self.act(context, after, |machine, now, effects| {
-            // Bounded work a call: once more while something is due.
+            // Repeat while a deadline is due, but bound the work of one call.
             while machine.next_deadline().is_some_and(|at| at <= now) {
                 machine.on_deadline(now, effects);
                 if effects.len() >= DISPATCH_SLICE {
@@ -349,7 +373,7 @@ impl Queue {
         });
     }
 
-    /// Dispatches while there is credit, and carries out what the machine wants.
+    /// Dispatches while consumers have credit, and executes the machine's effects.
     fn run(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -369,7 +393,7 @@ impl Queue {
             self.tell_gone(context, state);
             set_aside += unreadable.len();
             if set_aside >= DISPATCH_SLICE {
-                // The lock is not held for all of a disk that cannot be read.
+                // Yield the lock, so that an unreadable disk cannot keep it for the whole queue.
                 self.go_on_soon(context, state, now);
                 break;
             }
@@ -382,8 +406,8 @@ impl Queue {
         after.room |= self.tell_size(context, now, state);
     }
 
-    /// Tells the memory tree and the gate what the queue holds now. Answers whether somebody who waits
-    /// may be let in.
+    /// Reports the queue's current size to the memory tree and to admission control. Returns
+    /// whether parked messages may be admitted.
     pub(crate) fn tell_size(
         &self,
         context: &QueueContext,
@@ -420,7 +444,7 @@ impl Queue {
         }
     }
 
-    /// Dispatches again after a moment in which others can have the lock.
+    /// Schedules another dispatch after a short delay, in which other threads can take the lock.
     fn go_on_soon(&self, context: &QueueContext, state: &mut QueueState, now: Timestamp) {
         let soon = now + MOMENT;
         state.deadline = Some(soon);
@@ -429,13 +453,13 @@ impl Queue {
 }
 
 impl QueueState {
-    /// The machine, and where its effects gather until they are carried out.
+    /// Returns the machine and the list that collects its effects until they are executed.
     #[inline]
     fn machine_and_effects(&mut self) -> (&mut QueueMachine<Content>, &mut Effects<Content>) {
         (&mut self.machine, self.scratch.effects())
     }
 
-    /// A turn is over: the queue keeps no memory that may lie unused for days.
+    /// Releases the buffers at the end of a turn, because the queue may now be idle for days.
     fn give_room_back(&mut self) {
         self.scratch.give_back();
         self.read_ahead.take_if(|_| {
@@ -444,35 +468,37 @@ impl QueueState {
         });
     }
 
-    /// Forgets which targets have its messages: it is deleted, or no longer sees them leave.
+    /// Clears the record of which targets have received its republished messages. Called when the
+    /// queue is deleted or this node stops leading it.
     fn forget_progress(&mut self) {
         if let Some(letters) = &mut self.letters {
             letters.progress = Default::default();
         }
     }
 
-    /// Whether the queue was deleted while somebody still had it in hand.
+    /// Returns whether the queue was deleted while the caller still had a reference to it.
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted
     }
 
-    /// Whether the queue is deleted, or about to be, on condition that it is empty.
+    /// Returns whether the queue is deleted, or about to be, with the `if-empty` condition.
     pub(crate) fn ends_empty(&self) -> bool {
         self.ends_empty
     }
 
-    /// Whether the queue is gone or about to go. A deletion that has not come about in its time never will.
+    /// Returns whether the queue is deleted or about to be. A deletion that has not completed
+    /// within its timeout never will.
     pub(crate) fn is_ending(&self, now: Timestamp) -> bool {
         let is_decided = |since: Timestamp| now < since + ENDING_MAX;
         self.deleted || self.ending_since.is_some_and(is_decided)
     }
 
-    /// Whether what is in segments is not taken in yet.
+    /// Returns whether the queue's segments have yet to be loaded.
     pub(crate) fn is_cold(&self) -> bool {
         self.cold.is_some()
     }
 
-    /// Makes what is remembered of dead entries as short as what lives allows.
+    /// Merges the checkpoint's removed ranges as far as the live entries allow.
     pub(crate) fn join_ledger(&mut self) {
         let Self {
             machine, ledger, ..
@@ -485,10 +511,11 @@ impl QueueState {
         });
     }
 
-    /// An item lies in a segment from here on. Answers false when nobody wants it any more.
+    /// Records that an entry is now at this location in a segment. Returns false if the entry is no
+    /// longer live.
     pub(crate) fn relocate(&mut self, tier: Tier, id: EntryId, location: Location) -> bool {
-        // A store that was empty in between numbers its segments from the start again: what was
-        // read ahead may be of another segment with the same number.
+        // A store that has been empty restarts its segment numbers, so the read-ahead data may be
+        // from another segment with the same number.
         if let Some(ahead) = &mut self.read_ahead {
             *ahead.of(tier) = None;
         }
@@ -503,9 +530,10 @@ impl QueueState {
             Some(before) => {
                 self.memory.leaves(&before);
                 if tier == Tier::Durable {
-                    // An earlier copy may count as dead: an interrupted snapshot wrote it, and an
-                    // older snapshot replaced it before the log brought the message again. Only now
-                    // may that be undone, since all older live messages are in segments too.
+                    // An earlier copy may be marked as removed: an interrupted snapshot wrote it,
+                    // and an older snapshot replaced it before the log restored the message. The
+                    // mark can be cleared only now, when all older live messages are in segments
+                    // too.
                     self.ledger.lives(id);
                 }
                 true
@@ -515,7 +543,7 @@ impl QueueState {
     }
 }
 
-/// A resident content in a batch.
+/// Returns a reference to a message in a resident batch.
 pub(crate) fn resident(batch: &Arc<Batch>, at: u32, len: u32) -> Content {
     Content::Resident {
         batch: batch.clone(),
@@ -528,11 +556,12 @@ pub(crate) fn resident(batch: &Arc<Batch>, at: u32, len: u32) -> Content {
 mod tests {
     use super::*;
 
-    /// Ten thousand queues that nobody uses should take ten megabytes. What most of them never need is
-    /// boxed and made when it is.
+    /// Ten thousand idle queues should take ten megabytes. State that most queues never need is
+    /// boxed and allocated on demand.
     #[test]
     fn a_queue_that_nobody_uses_takes_a_kibibyte_beside_its_definition() {
-        // The counts of its `Arc`, the allocator's word, and its rows in the node's table and in the statistics.
+        // The `Arc` counts, the allocator's header, and the queue's rows in the queue map and in
+        // the statistics.
         const ELSEWHERE_BYTES: usize = 112;
         let bytes = size_of::<Queue>() + ELSEWHERE_BYTES;
         assert!(bytes <= 1_024, "{bytes} bytes");

@@ -11,8 +11,8 @@ use crate::format::message_ref::Content;
 use crate::stats::incidents::IncidentKind;
 
 impl Queue {
-    /// Late deliveries have been taken back: their tags mean nothing any more, before the same
-    /// messages go out again under others.
+    /// Invalidates the tags of deliveries that have timed out. This must happen before the same
+    /// messages are redelivered with new tags.
     pub(super) fn withdraw_late(
         &self,
         context: &QueueContext,
@@ -35,7 +35,8 @@ impl Queue {
         }
     }
 
-    /// What is told of late deliveries. Before their tags are withdrawn: it names one.
+    /// Builds the incidents for deliveries that have timed out. Call this before their tags are
+    /// withdrawn, because each incident names a tag.
     pub(super) fn about_late(
         &self,
         state: &QueueState,
@@ -61,7 +62,7 @@ impl Queue {
         told.collect()
     }
 
-    /// Pushes the deadline of a delivery back. Answers whether the channel holds it.
+    /// Extends the deadline of a delivery. Returns whether the channel has that delivery.
     pub(crate) fn extend(
         self: &Arc<Self>,
         context: &QueueContext,

@@ -1,8 +1,16 @@
-//! A queue's gate: who may come in, and who waits in front of it, channel by channel.
+//! Admission control: decides whether a publish enters its queue or is parked. `client::flow`
+//! describes flow control as a whole.
 //!
-//! A message that tips the queue comes in; those behind it wait with their channels, in the order
-//! of each channel, and are let in round robin as room comes. While anybody waits, newcomers line
-//! up as well. A gate with nothing to watch costs a publisher one relaxed load.
+//! The size of a queue includes the messages *in flight*, which were admitted but are not enqueued
+//! yet. The message that makes the queue overfull is still admitted. Later ones are parked, in
+//! order for each channel, and are released round robin as capacity becomes free. While any message
+//! is parked, new publishes are parked too, so that they cannot overtake it.
+//!
+//! Publishers call [`AdmissionControl::admit`] and then, if necessary, [`AdmissionControl::park`].
+//! The queue reports through [`AdmissionControl::size_changed`], `engine::release` takes parked
+//! messages with [`AdmissionControl::next_batch`], and the flow monitor calls
+//! [`AdmissionControl::poll`]. If the queue has no limits and holds no channel, all of this costs a
+//! publisher one relaxed atomic load.
 
 mod round_robin;
 
@@ -32,40 +40,40 @@ use crate::stats::incidents::IncidentKind;
 
 pub(crate) use self::round_robin::{LeaderState, Released};
 
-/// The queue has a capacity.
+/// Flag: the queue has a capacity or a memory limit.
 const LIMITED: u8 = 1;
-/// Somebody waits or is held, or memory is short: look before you publish.
+/// Flag: a channel is held, memory is short, or a change of fullness has yet to be reported.
 const BUSY: u8 = 2;
 
-/// Most messages, and bytes, that are let in between two looks at the queue's size.
+/// The most messages that are released between two checks of the queue's size.
 const BATCH_MESSAGES_MAX: usize = 256;
-/// See [`BATCH_MESSAGES_MAX`].
+/// The most bytes that are released between two checks of the queue's size.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 
-/// Messages under way that did not arrive for so long were abandoned, in milliseconds.
+/// Messages in flight that have not arrived after this many milliseconds are considered lost.
 const UNDER_WAY_MAX_MS: u64 = 30_000;
 
-/// See the module.
+/// The admission control of one queue.
 pub(crate) struct Gate {
     flags: AtomicU8,
-    /// What the queue keeps in memory, also while there is nothing to watch.
+    /// The queue's resident bytes. Kept up to date even while `state` is `None`.
     resident_bytes: AtomicU64,
-    /// `None` until there is something to watch: most queues have no limits and hold nobody.
+    /// Allocated on first use, because most queues have no limits and never hold a channel.
     state: Mutex<Option<Box<GateState>>>,
 }
 
-/// Messages on their way to a queue, or that have just come in.
+/// The number and size of messages that are in flight to a queue, or have just been enqueued.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) messages: u64,
-    /// What the queue's capacity counts.
+    /// The bytes that count towards the queue's capacity.
     pub(crate) bytes: u64,
-    /// What they take in memory.
+    /// The bytes that the messages take in memory.
     pub(crate) memory_bytes: u64,
 }
 
 impl Load {
-    /// One message.
+    /// Returns the load of one message.
     pub(crate) fn of(bytes: u32, blob_bytes: u64) -> Self {
         Self {
             messages: 1,
@@ -87,21 +95,22 @@ impl Load {
     }
 }
 
-/// What the lock guards.
+/// The state that the admission lock guards.
 pub(crate) struct GateState {
     pub(crate) fullness: Fullness,
     known: KnownSize,
-    /// When something was let in last.
+    /// When a message was last admitted.
     under_way_at: Timestamp,
-    /// Channels that the queue holds, those that wait and those that only tipped it.
+    /// The channels that the queue holds: those with parked messages, and those that only made it
+    /// overfull.
     lines: Lines<Arc<Holder>, Parked>,
     turns: Turns,
-    /// Memory is full and the queue has more than its share of it.
+    /// Whether a memory pool is full and the queue exceeds its share of it.
     guilty: bool,
-    /// The last message that was looked at found no room in memory.
+    /// Whether the last message that was checked did not fit in memory.
     is_out_of_memory: bool,
-    /// The queue has its own limit of memory full. One that holds nobody for its capacity by its
-    /// overflow mode holds nobody for this either.
+    /// The queue's own memory limit. If the overflow mode holds no publishers at the capacity, it
+    /// holds none at this limit either.
     memory: MemoryLimit,
     hold_timeout_ms: Option<u64>,
     message_ttl_ms: Option<u64>,
@@ -109,33 +118,33 @@ pub(crate) struct GateState {
     closed: bool,
 }
 
-/// What a queue holds.
+/// The current size of a queue.
 #[derive(Clone, Copy)]
 pub(crate) struct QueueSize<'a> {
     pub(crate) counts: &'a QueueCounts,
-    /// Bytes of its messages in memory.
+    /// The bytes of its messages in memory.
     pub(crate) resident_bytes: u64,
 }
 
-/// Whether a message comes in.
+/// The decision about one publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It does.
+    /// The message may be enqueued.
     In,
-    /// It waits, or is refused if it cannot.
+    /// The message must be parked, or refused if that is not possible.
     Wait,
 }
 
-/// What has waited too long for a queue.
+/// The messages and channels that have waited too long for a queue.
 pub(crate) struct Expired {
     /// The caller rejects them.
     pub(crate) messages: Vec<Parked>,
     pub(crate) channels: Vec<Arc<Holder>>,
-    /// Whether the queue has more that depends on time.
+    /// Whether the queue must be polled again.
     pub(crate) needs_another_check: bool,
 }
 
-/// Whether a gate has nothing to know of these settings.
+/// Returns whether none of these settings matters to admission control.
 fn is_plain(settings: &QueueSettings) -> bool {
     CapacityLimits::of(settings).is_none()
         && settings.memory_limit_bytes.is_none()
@@ -162,7 +171,8 @@ impl GateState {
         }
     }
 
-    /// The channels that the queue holds, with what each has parked here.
+    /// Returns the held channels, each with the number and bytes of the messages it has parked
+    /// here.
     pub(crate) fn held(&self) -> impl Iterator<Item = (&Arc<Holder>, u64, u64)> {
         self.lines.iter().map(|line| {
             let bytes = line.parked.iter().map(|parked| u64::from(parked.bytes));
@@ -170,7 +180,7 @@ impl GateState {
         })
     }
 
-    /// The queue's own limit of memory, and the mark from which on it pages.
+    /// Returns the queue's own memory limit, and the high-water mark above which it pages out.
     pub(crate) fn memory_limit(&self) -> Option<(u64, u64)> {
         let MemoryLimit {
             limit_bytes,
@@ -180,12 +190,13 @@ impl GateState {
         Some((limit_bytes?, mark_bytes))
     }
 
-    /// Whether the queue holds its publishers for the memory that it takes.
+    /// Returns whether the queue holds its publishers because of its memory use.
     pub(crate) fn lacks_memory(&self) -> bool {
         self.guilty || self.memory.is_full
     }
 
-    /// For what the queue holds its publishers now; nothing when it holds them for the node's sake only.
+    /// Returns why the queue holds its publishers, or `None` if it has no cause of its own, as
+    /// during an alarm.
     pub(crate) fn cause<'a>(&self, queue: &'a QueueName) -> Option<Cause<'a>> {
         if self.lacks_memory() || self.is_out_of_memory {
             return Some(Cause::Memory(queue));
@@ -210,14 +221,15 @@ impl GateState {
 
     fn depart(&mut self, now: Timestamp, load: Load) {
         if self.memory.resident_bytes + self.known.under_way().memory_bytes == 0 {
-            // It may be one that is larger than the limit.
+            // An empty queue admits even a message that is larger than the limit.
             self.memory.beyond_bytes += load.memory_bytes;
         }
         self.known.depart(load);
         self.under_way_at = now;
     }
 
-    /// Whether memory has room for a publisher's message; notes when the queue's own has not.
+    /// Returns whether a published message fits in memory. If it exceeds the queue's own limit,
+    /// records that and requests a page-out.
     fn has_memory(&mut self, context: &QueueContext, queue: &Queue, load: Load) -> bool {
         let own = self
             .memory
@@ -238,7 +250,7 @@ impl GateState {
         has
     }
 
-    /// Whether a channel that has nothing parked is let go.
+    /// Returns whether channels without parked messages may be released.
     fn holds_nobody(&self, context: &QueueContext) -> bool {
         !self.fullness.is_overfull()
             && !self.fullness.is_told_overfull()
@@ -268,12 +280,12 @@ impl Gate {
         })
     }
 
-    /// Whether publishers may pass without a look.
+    /// Returns whether publishers may skip admission control.
     pub(crate) fn is_free(&self) -> bool {
         self.flags.load(Ordering::Relaxed) == 0
     }
 
-    /// The queue keeps so many bytes in memory.
+    /// Records the bytes that the queue has in memory.
     pub(crate) fn note_resident(&self, bytes: u64) {
         self.resident_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -293,7 +305,8 @@ impl Gate {
         }
     }
 
-    /// A channel's message wants in. The one that tips the queue does come in.
+    /// Decides whether a channel's publish is admitted. The message that makes the queue overfull
+    /// is admitted, but its channel is held.
     pub(crate) fn admit(
         &self,
         context: &QueueContext,
@@ -319,8 +332,8 @@ impl Gate {
         Admission::In
     }
 
-    /// A message of the broker's own (a dead letter) comes in whatever the queue holds; what goes
-    /// beyond the capacity is counted.
+    /// Admits one of the broker's own messages, such as a dead letter, regardless of the queue's
+    /// size. Bytes over the capacity are counted in the statistics.
     pub(crate) fn admit_internal(&self, context: &QueueContext, queue: &Arc<Queue>, load: Load) {
         let now = clock::now();
         let mut state = self.state();
@@ -342,7 +355,7 @@ impl Gate {
     ) -> bool {
         let cause = match context.flow.alarms.reason() {
             Some(reason) if !state.fullness.is_overfull() => Cause::Alarm(reason),
-            // Others wait for it, if there is nothing else.
+            // Without another cause, the channel is held because others are waiting for capacity.
             _ => state
                 .cause(&queue.name)
                 .unwrap_or(Cause::Capacity(&queue.name)),
@@ -356,7 +369,7 @@ impl Gate {
         held
     }
 
-    /// A message waits from here on. Answers it when the queue or the channel has gone meanwhile.
+    /// Parks a message. Gives it back if the queue was deleted or the channel closed meanwhile.
     pub(crate) fn park(
         &self,
         context: &QueueContext,
@@ -365,7 +378,7 @@ impl Gate {
         mut parked: Parked,
     ) -> Option<Parked> {
         let mut state = self.state();
-        // It may have been let go since it was told to wait.
+        // Hold the channel again, because it may have been released since `admit`.
         if state.closed || !self.hold(context, queue, &mut state, holder) {
             return Some(parked);
         }
@@ -374,8 +387,8 @@ impl Gate {
         state.lines.park(holder.id, parked)
     }
 
-    /// The queue's size has changed; `arrived` came in meanwhile. Answers whether somebody may be
-    /// let in. Called under the queue's lock.
+    /// Updates the queue's size. `arrived` was enqueued since the last call. Returns whether parked
+    /// messages may be released. Called under the queue's lock.
     pub(crate) fn size_changed(
         &self,
         context: &QueueContext,
@@ -390,7 +403,7 @@ impl Gate {
         } = size;
         let mut state = self.state();
         let state = &mut *state;
-        // More than this gate has let in: other nodes' messages, those that a start brings back.
+        // Growth beyond what was admitted here comes from other nodes or from recovery.
         let let_in = arrived
             .memory_bytes
             .min(state.known.under_way().memory_bytes);
@@ -415,8 +428,8 @@ impl Gate {
         is_awaited && has_capacity || state.has_delayed_reports()
     }
 
-    /// As `size_changed`, for a queue of another node: that node says how many messages and bytes it has, or
-    /// that something has arrived.
+    /// Like `size_changed`, for a queue on another node. That node reports its size as (messages,
+    /// bytes), or that messages have arrived.
     pub(crate) fn told(
         &self,
         context: &QueueContext,
@@ -469,7 +482,8 @@ impl Gate {
         self.set_flags(state);
     }
 
-    /// Arguments or policies say something else. The caller lets in what may come in.
+    /// Applies changed arguments or policies. The caller then releases the parked messages that
+    /// fit.
     pub(crate) fn reconfigure(
         &self,
         context: &QueueContext,
@@ -482,7 +496,7 @@ impl Gate {
         let mut state = self.state();
         state.fullness.set_limits(CapacityLimits::of(settings));
         let under_way_bytes = state.known.under_way().memory_bytes;
-        // Not told while there was nothing to watch.
+        // The state is not updated while the queue is unrestricted.
         state.memory.resident_bytes = self.resident_bytes.load(Ordering::Relaxed);
         state.memory.reconfigure(settings, under_way_bytes);
         if let Some(keep_bytes) = state.memory.page_out() {
@@ -493,10 +507,10 @@ impl Gate {
         self.note(context, queue, clock::now(), &mut state);
     }
 
-    /// Memory is full and the queue has more than its share of it, or not any more.
+    /// Sets whether the queue exceeds its share of a full memory pool.
     pub(crate) fn set_guilty(&self, context: &QueueContext, queue: &Queue, guilty: bool) {
         let mut state = self.state();
-        // A queue without flow control takes everything, and pages.
+        // A queue without flow control accepts everything and pages out instead.
         let guilty = guilty && state.memory.holds;
         if state.guilty != guilty {
             state.guilty = guilty;
@@ -505,14 +519,14 @@ impl Gate {
         }
     }
 
-    /// The channel has ended, and what it has parked here comes in without it.
+    /// Handles a closed channel whose parked messages are still to be enqueued.
     pub(crate) fn outlive(&self, holder: &Holder) {
         let mut state = self.state();
         state.lines.end(holder.id);
         self.set_flags(&state);
     }
 
-    /// The channel has ended: what it had parked here is forgotten.
+    /// Discards the parked messages of a closed channel.
     pub(crate) fn forget(&self, holder: &Holder) {
         let gone = {
             let mut state = self.state();
@@ -520,11 +534,12 @@ impl Gate {
             self.set_flags(&state);
             gone
         };
-        // Dropped without the lock: parked messages give their bytes back.
+        // Drop them outside the lock, because that releases their memory and disk space.
         drop(gone);
     }
 
-    /// The queue is deleted: its messages are gone with it, and nobody is held by it.
+    /// Releases all channels because the queue is deleted. Its parked messages will never be
+    /// enqueued.
     ///
     /// Returns the parked messages of each channel, which the caller completes.
     pub(crate) fn close(&self, context: &QueueContext, queue: &Queue) -> Vec<Vec<Parked>> {
@@ -543,8 +558,8 @@ impl Gate {
         lines.into_lines().map(|line| line.parked.into()).collect()
     }
 
-    /// What may come in now, in the order of coming in. While a batch is on its way nobody else
-    /// takes one: the order of each channel is kept.
+    /// Takes the parked messages that may be enqueued now, in order. No other thread gets a batch
+    /// until `end_batch` is called, which preserves the order of each channel.
     pub(crate) fn next_batch(
         &self,
         context: &QueueContext,
@@ -578,7 +593,8 @@ impl Gate {
         self.state().releasing = false;
     }
 
-    /// Channels with nothing parked are let go when nothing else holds them here.
+    /// Releases the channels without parked messages, unless the queue still has a cause to hold
+    /// them.
     fn let_go(&self, context: &QueueContext, queue: &Queue, state: &mut GateState) {
         if state.holds_nobody(context) {
             let let_go = |holder: &Arc<Holder>| holder.let_go(&context.flow, queue.id);
@@ -587,7 +603,8 @@ impl Gate {
         self.set_flags(state);
     }
 
-    /// Looks after what only time decides, and takes out the messages that have waited too long.
+    /// Runs the checks that depend only on time, and removes the messages that have waited too
+    /// long.
     pub(crate) fn patrol(&self, context: &QueueContext, queue: &Queue, now: Timestamp) -> Expired {
         let mut state = self.state();
         if now.since(state.under_way_at) > Millis(UNDER_WAY_MAX_MS) {
@@ -605,7 +622,7 @@ impl Gate {
         }
         let (overdue, late) = state.overdue(context, queue.id, now);
         for holder in &late {
-            // An obedient client is woken before it is refused.
+            // This resumes a client that obeys `channel.flow`, before its publishes are refused.
             holder.time_out(&context.flow, queue.id);
         }
         self.set_flags(&state);
@@ -621,14 +638,14 @@ impl Gate {
         }
     }
 
-    /// The queue's own time to live for messages.
+    /// Returns the queue's message TTL.
     pub(crate) fn message_ttl_ms(&self) -> Option<u64> {
         self.with_state(|state| state.message_ttl_ms)
     }
 }
 
 impl GateState {
-    /// Takes out what waited too long, and names the channels that did.
+    /// Removes the messages that have waited too long. Returns them, and the channels that have.
     fn overdue(
         &mut self,
         context: &QueueContext,
@@ -640,12 +657,14 @@ impl GateState {
             .unwrap_or(context.flow.options.hold_timeout_ms);
         let alarms = &context.flow.alarms;
         if alarms.any() && !self.fullness.is_overfull() && !self.lacks_memory() {
-            // Nobody's cycle: all wait for its end, as with RabbitMQ, and have their time from there on.
+            // An alarm is not a cycle between clients. As in RabbitMQ, publishers wait until it
+            // clears, and their timeout starts then.
             return (Vec::new(), Vec::new());
         }
         let over_since = alarms.over_since();
         let is_late = |since: Timestamp| now.since(since.max(over_since)) >= Millis(timeout_ms);
-        // Only a queue's own capacity may break a commit apart; memory comes back by paging.
+        // Only the queue's own capacity may time out a part of a commit. A memory shortage ends by
+        // paging.
         let is_for_memory = !self.fullness.is_overfull()
             && (self.lacks_memory() || self.is_out_of_memory || alarms.any());
         let may_time_out = |head: &Parked| !(is_for_memory && head.is_of_commit());

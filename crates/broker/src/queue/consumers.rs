@@ -1,6 +1,7 @@
-//! The consumers of a queue: adding, pausing and removing them, and what the queue keeps about them
-//! beside its state machine (channels, tags, arguments and counters). That takes one word until the
-//! first client comes.
+//! Adds, pauses and removes the consumers of a queue.
+//!
+//! [`QueueClients`] holds what the state machine does not know about them: channels, tags,
+//! arguments and counters. It takes one word until the first client uses the queue.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, LazyLock};
@@ -17,15 +18,16 @@ use crate::base::clock;
 use crate::client::channel_state::Holder;
 use crate::stats::traffic::QueueTraffic;
 
-/// Those who use a queue.
+/// The channels and consumers that use a queue.
 #[derive(Default)]
 pub(crate) struct Clients {
     pub(crate) holders: FxHashMap<HolderId, Arc<Holder>>,
-    /// What outboxes know consumers by; that of a guest goes by numbers.
+    /// The tag that the outbox uses for each consumer. For a remote channel, it is the consumer's
+    /// id.
     pub(crate) tags: FxHashMap<ConsumerId, ConsumerTag>,
-    /// Arguments of those consumers that have any, for listings.
+    /// The arguments of the consumers that have any, for listings.
     pub(crate) arguments: FxHashMap<ConsumerId, Table>,
-    /// Counted where it happens, under the queue's lock.
+    /// The queue's message counters, which are updated under its lock.
     pub(crate) traffic: QueueTraffic,
 }
 
@@ -39,19 +41,19 @@ impl Clients {
         self.holders.insert(holder.id, holder.clone());
     }
 
-    /// Answers its tag.
+    /// Removes a consumer and returns its tag.
     pub(super) fn forget_consumer(&mut self, consumer: ConsumerId) -> Option<ConsumerTag> {
         self.arguments.remove(&consumer);
         self.tags.remove(&consumer)
     }
 }
 
-/// [`Clients`] that are made when they are first changed.
+/// [`QueueClients`] that are allocated on the first write.
 #[derive(Default)]
 pub(crate) struct LazyClients(Option<Box<Clients>>);
 
 impl LazyClients {
-    /// Nobody is there any more; what they did still counts. Answers who was.
+    /// Removes and returns all clients. The message counters are kept.
     pub(super) fn send_away(&mut self) -> Clients {
         let Some(clients) = &mut self.0 else {
             return Clients::default();
@@ -80,7 +82,7 @@ impl DerefMut for LazyClients {
 }
 
 impl Queue {
-    /// Adds a consumer that is silent until it is resumed from [`Pause::WINDOW`].
+    /// Adds a consumer. It receives nothing until it is resumed from [`Pause::WINDOW`].
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -104,7 +106,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Keeps a consumer's arguments for listings.
+    /// Stores a consumer's arguments for listings.
     pub(crate) fn note_arguments(&self, consumer: ConsumerId, arguments: Table) {
         let mut state = self.state.lock();
         if state.clients.tags.contains_key(&consumer) {
@@ -112,12 +114,12 @@ impl Queue {
         }
     }
 
-    /// Whether the consumer is still one of the queue's.
+    /// Returns whether the queue still has this consumer.
     pub(crate) fn has_consumer(&self, consumer: ConsumerId) -> bool {
         self.state.lock().clients.tags.contains_key(&consumer)
     }
 
-    /// Lifts one reason for a consumer's silence and dispatches.
+    /// Clears one pause reason of a consumer, and dispatches.
     pub(crate) fn resume(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -130,12 +132,12 @@ impl Queue {
         });
     }
 
-    /// Silences a consumer.
+    /// Pauses a consumer for this reason.
     pub(crate) fn pause(&self, consumer: ConsumerId, pause: Pause) {
         self.state.lock().machine.pause(consumer, pause);
     }
 
-    /// No consumer gets more while what it holds has so many bytes; `None` ends that.
+    /// Limits the unacked bytes of each consumer. `None` removes the limit.
     pub(crate) fn set_byte_credit(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -149,7 +151,7 @@ impl Queue {
         }
     }
 
-    /// `basic.cancel`: what the consumer holds stays with its channel.
+    /// Handles `basic.cancel`. The consumer's unacked deliveries stay with its channel.
     pub(crate) fn remove_consumer(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -168,7 +170,7 @@ impl Queue {
         }
     }
 
-    /// The channel is gone: its consumers leave and what it holds goes back.
+    /// Removes the consumers of a closed channel, and requeues its unacked deliveries.
     pub(crate) fn detach(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -195,7 +197,7 @@ impl Queue {
         }
     }
 
-    /// The channel is about to be detached: it gets nothing more.
+    /// Stops all deliveries to a channel that is about to be detached.
     pub(crate) fn silence(&self, holder: HolderId) {
         self.state.lock().machine.silence(holder);
     }

@@ -1,7 +1,9 @@
-//! The parts of the node that a queue uses while it runs.
+//! [`QueueContext`]: the node's services that a running queue uses.
 //!
-//! Nothing here runs another queue or changes the metadata. A queue returns such work in
-//! [`After`](super::After), and `engine` does it once the lock is released.
+//! It is the innermost part of a node. `Engine` owns it and dereferences to it, and `Replication`
+//! and `session::Node` dereference to `Engine`. Nothing here runs another queue or changes the
+//! metadata. A queue returns such work in [`Deferred`](super::Deferred), and `engine` runs it once
+//! the lock is released.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,12 +35,12 @@ use crate::resources::write_backlog::Pressure;
 use crate::stats::Stats;
 use crate::stats::incidents::{Incident, IncidentKind};
 
-/// Bytes read around a message that lies in a segment, for those that follow it.
+/// The bytes that are read from a segment at once, so that the following messages need no read.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// The services that all queues share.
 pub(crate) struct QueueContext {
-    /// First, so that its threads have stopped before the rest is dropped.
+    /// Declared first, so that its threads have stopped before the other fields are dropped.
     pub(crate) storage: Storage,
     pub(crate) groups: Groups,
     pub(crate) leaders: Leaders,
@@ -52,7 +54,7 @@ pub(crate) struct QueueContext {
     pub(crate) failure: Failure,
     pub(crate) letters: LettersUnderWay,
     pub(crate) stats: Stats,
-    /// Queues whose dead letters are held.
+    /// Queues with dead letters that could not be published yet.
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
     pub(crate) warming: Warming,
     pub(crate) data_dir: PathBuf,
@@ -96,20 +98,21 @@ impl QueueContext {
         })
     }
 
-    /// Whether the node is a member of a cluster.
+    /// Returns whether the node is a member of a cluster.
     #[inline]
     pub(crate) fn is_clustered(&self) -> bool {
         self.peers.is_some()
     }
 
-    /// The receiver of queue events for other nodes; `None` on a standalone node.
+    /// Returns the receiver of queue events for other nodes, or `None` on a standalone node.
     #[inline]
     pub(crate) fn peers(&self) -> Option<Arc<dyn PeerEvents>> {
         self.peers.as_ref()?.upgrade()
     }
 
-    /// Whether a cluster member is still replaying its metadata log. The metadata are out of date
-    /// meanwhile (a dead letter would miss a binding that was made long ago), so no queue rule runs.
+    /// Returns whether a cluster member is still replaying its metadata log. No queue rule runs
+    /// meanwhile, because the metadata is out of date: a dead letter could miss a binding that was
+    /// created long ago.
     #[inline]
     pub(crate) fn is_starting(&self) -> bool {
         self.is_starting.load(Ordering::Acquire)
@@ -120,7 +123,7 @@ impl QueueContext {
         self.is_starting.store(false, Ordering::Release);
     }
 
-    /// Whether this node decides what happens in a queue of this lane.
+    /// Returns whether this node runs the rules of queues with this driver.
     #[inline]
     pub(crate) fn leads(&self, lane: Lane) -> bool {
         match lane {
@@ -130,19 +133,20 @@ impl QueueContext {
         }
     }
 
-    /// Whether another node decides in the queue, or none.
+    /// Returns whether the queue is led by another node, or has no leader.
     #[inline]
     pub(crate) fn is_away(&self, queue: &Queue) -> bool {
         !self.leads(queue.lane)
     }
 
-    /// Whether the deliveries of this lane wait for the resync that follows a change of leader.
+    /// Returns whether queues with this driver wait for the resync that follows a change of leader.
     #[inline]
     pub(crate) fn calls_roll(&self, lane: Lane) -> bool {
         matches!(lane, Lane::Replicated(group) if self.leaders.is_resyncing(group))
     }
 
-    /// Whether nothing may leave the queues of this lane for now. They are run again when it may.
+    /// Returns whether queues with this driver must not deliver or remove messages now. They are
+    /// run again when the fence is lifted.
     #[inline]
     pub(crate) fn withholds(&self, lane: Lane) -> bool {
         matches!(lane, Lane::Replicated(group) if self.leaders.is_fenced(group))
@@ -156,7 +160,7 @@ impl QueueContext {
         self.queues.get(&id).map(|queue| queue.value().clone())
     }
 
-    /// The live queues, taken out of the map so that no shard stays locked.
+    /// Returns all queues as a vector, so that no shard of the map stays locked.
     pub(crate) fn all_queues(&self) -> Vec<Arc<Queue>> {
         self.queues
             .iter()
@@ -164,7 +168,7 @@ impl QueueContext {
             .collect()
     }
 
-    /// Dead letters of a queue are held, or are not any more.
+    /// Records whether a queue has dead letters that could not be published yet.
     pub(crate) fn dead_letters_held(&self, queue: QueueId, held: bool) {
         let mut holding = self.holding_dead_letters.lock();
         match held {
@@ -173,20 +177,20 @@ impl QueueContext {
         };
     }
 
-    /// Something happened in a queue that an operator may want to look into.
+    /// Reports an event in a queue that an operator may want to investigate.
     pub(crate) fn incident(&self, queue: &Queue, kind: IncidentKind) {
         let incident = Incident::new(&queue.vhost, &queue.name, kind);
         self.stats.events.incident(&incident);
         self.stats.incidents.happened(incident);
     }
 
-    /// Storage has failed, or cannot be read: the node takes no more work.
+    /// Fails the node after a storage error. It accepts no more work and closes all connections.
     pub(crate) fn fail(&self, why: &str) {
         self.failure.fail(why);
         self.close_sessions(self.failure.refusal(), |_| true);
     }
 
-    /// Asks these connections to close.
+    /// Asks the connections that `which` selects to close.
     pub(crate) fn close_sessions(&self, refusal: Refusal, which: impl Fn(&SessionShared) -> bool) {
         for session in &self.sessions {
             if which(session.value()) {
@@ -197,7 +201,8 @@ impl QueueContext {
         }
     }
 
-    /// Whether memory has room for a publisher's message to a queue that keeps so many bytes.
+    /// Returns whether the memory pools admit a publish of `bytes` to a queue with
+    /// `resident_bytes`.
     pub(crate) fn has_memory_for(&self, queue: &Queue, resident_bytes: u64, bytes: u64) -> bool {
         let memory = &self.flow.memory;
         let coming_bytes = bytes + self.pressure.staged_bytes();
@@ -205,14 +210,13 @@ impl QueueContext {
         !must_look || memory.takes(&queue.vhost, resident_bytes, coming_bytes)
     }
 
-    /// Asks for all messages of a queue but the first `keep_bytes` of them to leave memory. Returns
-    /// at once, and may be called under the queue's lock; deliveries read them back a stretch at a
-    /// time.
+    /// Requests that all but the first `keep_bytes` of a queue's messages are paged out. Returns at
+    /// once, and may be called under the queue's lock. Deliveries read the messages back in runs.
     pub(crate) fn page_out(&self, queue: &Queue, keep_bytes: u64) {
         self.storage.page_out(queue.store(), keep_bytes);
     }
 
-    /// Reads an item from its segment, with its neighbours for next time.
+    /// Reads a message from its segment, and keeps the data that follows it in `ahead`.
     pub(crate) fn read_ahead(
         &self,
         store: StoreId,
@@ -233,12 +237,12 @@ impl QueueContext {
                 *ahead = Some(run);
                 bytes.map(LoadedBlob::read)
             }
-            // Whoever asked tells of it, once for all.
+            // The caller reports one incident for all unreadable messages.
             Err(_) => None,
         }
     }
 
-    /// What the disk says of a message that could not be read.
+    /// Reads an unreadable message again to get the text of the error.
     pub(crate) fn why_unreadable(&self, store: StoreId, content: &Content) -> String {
         let Some((tier, location)) = content.place() else {
             return "the stored bytes are not a valid message".to_owned();
@@ -249,7 +253,7 @@ impl QueueContext {
         }
     }
 
-    /// Finds the bytes of a message outside of a dispatch.
+    /// Loads the blob of one message, without read-ahead. Used outside of a dispatch.
     pub(crate) fn load(&self, store: StoreId, content: &Content) -> Option<LoadedBlob> {
         if let Content::Resident { batch, at, len } = content {
             return Some(LoadedBlob::resident(batch, *at, *len));

@@ -1,5 +1,5 @@
-//! The queue's part in dead-lettering: it counts deaths, lines up their dead letters, and keeps
-//! those that no target has taken. `engine::dead_letter` publishes them.
+//! The queue's part of dead-lettering. It counts deaths, collects the dead letters in order, and
+//! keeps those that their targets have not accepted. `engine::dead_letter` publishes them.
 
 use std::mem;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::log::republish_progress::{Destination, Progress, ProgressTable};
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::{HeldBecause, IncidentKind};
 
-/// A dead letter that the machine wants published.
+/// A dead letter that the state machine has asked to publish.
 pub(super) struct Letter {
     pub(super) id: EntryId,
     pub(super) content: Content,
@@ -33,7 +33,8 @@ pub(super) struct Letter {
 }
 
 impl Queue {
-    /// A message died. Messages of a delayed exchange do not: their time has come.
+    /// Counts a dead-lettered message. The store of a delayed exchange counts nothing, because its
+    /// messages leave when they are due.
     pub(super) fn died(
         &self,
         context: &QueueContext,
@@ -51,7 +52,7 @@ impl Queue {
         context.stats.death_log.died(queue, reason, strategy);
     }
 
-    /// A dead letter that was not kept has gone its way, or nowhere.
+    /// Counts a dead letter that the queue did not keep, after it was published or dropped.
     pub(crate) fn letter_left(
         &self,
         context: &QueueContext,
@@ -68,7 +69,7 @@ impl Queue {
         letter: Letter,
         after: &mut After,
     ) {
-        // Read before its place is given back.
+        // Load the message before its storage is released.
         let loaded = context.load(self.store(), &letter.content);
         if !letter.kept {
             state.memory.dead_letter_leaves(letter.id, &letter.content);
@@ -90,7 +91,7 @@ impl Queue {
         });
     }
 
-    /// What earlier attempts to republish a message to this destination have achieved.
+    /// Returns the progress of earlier attempts to republish a message to this destination.
     pub(crate) fn progress_of(&self, entry: EntryId, destination: Destination) -> Progress {
         self.with_state(|state| {
             let letters = state.letters.get_or_insert_default();
@@ -98,7 +99,8 @@ impl Queue {
         })
     }
 
-    /// An attempt to republish a message has not reached all targets: the next one leaves out those that have it.
+    /// Records which targets a partly failed republish has reached, so that the next attempt skips
+    /// them.
     pub(crate) fn note_progress(
         &self,
         context: &QueueContext,
@@ -108,14 +110,16 @@ impl Queue {
     ) {
         progress.add(taken, |target| context.queue(target).is_some());
         let mut state = self.state.lock();
-        // Otherwise nothing would free the row.
+        // Record it only for a live entry on the leader, because nothing else would remove the
+        // record.
         if !self.has_stepped_down(context, &state) && state.machine.entry(entry).is_some() {
             let letters = state.letters.get_or_insert_default();
             letters.progress.note(entry, progress);
         }
     }
 
-    /// At-least-once dead letters: all targets have the message, or why not.
+    /// Completes an at-least-once dead letter: either all targets have it, or `outcome` says why
+    /// not.
     pub(crate) fn dead_lettered(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -127,24 +131,24 @@ impl Queue {
             Ok(()) => machine.dead_lettered(&[entry], effects),
             Err(_) => machine.dead_letter_failed(now, &[entry], effects),
         });
-        // One that went says nothing of others.
+        // One success does not mean that the other dead letters are no longer held.
         if outcome.is_err() || !self.with_state(|state| state.machine.has_held_dead_letters()) {
             self.note_held(context, outcome.err());
         }
     }
 
-    /// The topology has changed: dead letters that are held may go now.
+    /// Retries the held dead letters after the topology has changed.
     pub(crate) fn retry_dead_letters(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
         self.act(context, after, |machine, _, effects| {
             machine.retry_dead_letters(effects);
         });
     }
 
-    /// Tells once when dead letters begin to be held, or are held for another reason, and once
-    /// when they go again.
+    /// Reports one incident when dead letters begin to be held or the reason changes, and one when
+    /// they are released.
     fn note_held(&self, context: &QueueContext, why: Option<HeldBecause>) {
         let before = self.with_state(|state| {
-            // Nothing is told of a queue that was deleted meanwhile.
+            // Report nothing for a queue that was deleted meanwhile.
             if state.deleted {
                 return why;
             }
@@ -166,38 +170,39 @@ impl Queue {
         context.incident(self, kind);
     }
 
-    /// Keeps an application's reason for a delivery. Answers whether the channel holds it.
+    /// Stores an application's reason for rejecting a delivery. Returns whether the channel has
+    /// that delivery.
     pub(crate) fn note_reason(&self, holder: HolderId, entry: EntryId, reason: &str) -> bool {
         self.with_state(|state| state.machine.note_reason(holder, entry, reason))
     }
 }
 
-/// A message that leaves a queue for its dead-letter exchange.
+/// A message to be published to its queue's dead-letter exchange.
 #[derive(Debug)]
 pub(crate) struct DeadLetterJob {
     pub(crate) entry: EntryId,
-    /// The message; `None` if what is stored is damaged.
+    /// The message, or `None` if its stored bytes are damaged.
     pub(crate) loaded: Option<LoadedBlob>,
     pub(crate) reason: DeathReason,
     pub(crate) delivery_count: u32,
     pub(crate) acquired_count: u32,
-    /// The queue keeps the message until every target has confirmed.
+    /// Whether the queue keeps the message until every target has confirmed it.
     pub(crate) kept: bool,
-    /// What it went through, if anything is known.
+    /// The message's delivery history, if one was recorded.
     pub(crate) past: Option<Box<Past>>,
-    /// What earlier attempts have achieved.
+    /// The progress of earlier attempts.
     pub(crate) progress: Progress,
 }
 
-/// Dead letters of a queue that are not published yet. One thread at a time is at it, whoever causes further deaths
-/// meanwhile: letters leave in the order in which they died.
+/// The dead letters of a queue that are not published yet. Only one thread at a time publishes
+/// them, including those that other threads add meanwhile, so they keep their order.
 #[derive(Default)]
 pub(crate) struct Departing {
     waiting: Vec<DeadLetterJob>,
     is_served: bool,
-    /// Why others are held, and since when (milliseconds since the epoch).
+    /// Why dead letters are held, and since when (milliseconds since the Unix epoch).
     pub(crate) held: Option<(HeldBecause, u64)>,
-    /// Which targets have the messages that others refused.
+    /// For each message that some targets refused, the targets that have it.
     pub(crate) progress: ProgressTable,
 }
 
@@ -206,7 +211,8 @@ impl Departing {
         self.waiting.push(job);
     }
 
-    /// What is to be published next, by whoever is at it already, or begins.
+    /// Takes the next dead letters to publish. Returns `None` if there are none, or if another
+    /// thread is publishing. `is_at_it` is true if the caller is already the publishing thread.
     pub(crate) fn next(&mut self, is_at_it: bool) -> Option<Vec<DeadLetterJob>> {
         if self.is_served && !is_at_it {
             return None;
@@ -216,11 +222,11 @@ impl Departing {
     }
 }
 
-/// How long an answer waits for dead letters on their way.
+/// The longest time that a reply waits for dead letters in flight.
 const LETTERS_WITHIN: Duration = Duration::from_millis(100);
 
-/// Dead letters on their way to their queues. Whoever has rejected a message and asks the next question finds it
-/// where it went.
+/// Counts the dead letters in flight, so that a client that rejects a message finds it in the
+/// target queue with its next request.
 #[derive(Default)]
 pub(crate) struct LettersUnderWay {
     departed: AtomicU64,
@@ -238,15 +244,15 @@ impl LettersUnderWay {
         self.news.notify_waiters();
     }
 
-    /// Returns when about all that have departed by now have landed, and soon in any case: a queue may be without
-    /// its majority.
+    /// Waits until as many dead letters have completed as were submitted before the call. The wait
+    /// has a short timeout, because a target queue may have lost its majority.
     pub(crate) async fn all_landed(&self) {
         let departed = self.departed.load(Ordering::Acquire);
         let have_landed = || self.landed.load(Ordering::Acquire) >= departed;
         if have_landed() {
             return;
         }
-        // Late ones are no fault of whoever asks.
+        // A timeout is not an error for the caller.
         let _ = timeout(LETTERS_WITHIN, until(&self.news, have_landed)).await;
     }
 }

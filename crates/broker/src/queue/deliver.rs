@@ -1,5 +1,5 @@
-//! Hands a queue's deliveries to their channels: finds the bytes, gives the tags, pushes the
-//! frames. Runs under the queue's lock; takes one holder's lock at a time.
+//! Sends a queue's deliveries to their channels: loads the blobs, assigns the delivery tags and
+//! pushes to the outboxes. Runs under the queue's lock, and locks one channel at a time.
 
 use std::sync::Arc;
 
@@ -21,18 +21,18 @@ use crate::format::blind_copies::BLIND_COPIES;
 use crate::format::message_ref::{Content, LoadedBlob};
 use crate::stats::traffic::QueueTraffic;
 
-/// Deliveries with their bytes at hand.
+/// Deliveries whose blobs are loaded.
 struct Ready<'a> {
     deliveries: Vec<&'a Delivery<Content>>,
-    /// One for each, as yet without its tag.
+    /// One for each delivery, still without its delivery tag.
     out: Vec<Outgoing<'a>>,
-    /// Property blocks that differ from the stored ones, by their place in `out`.
+    /// Property blocks that differ from the stored ones, with their index in `out`.
     edited: Vec<(usize, Vec<u8>)>,
     unreadable: Vec<Unreadable>,
 }
 
-/// Carries out the deliveries among these effects, in their order; what the firehose tells of them
-/// is left for later. Answers those that cannot be read.
+/// Executes the deliveries among `effects` in order. Adds their firehose copies to `copies`, to be
+/// published later. Returns the deliveries whose message cannot be read.
 pub(crate) fn deliver(
     queue: &Arc<Queue>,
     context: &QueueContext,
@@ -50,7 +50,7 @@ pub(crate) fn deliver(
     let mut read = Vec::new();
     let mut count = 0;
     for delivery in deliveries.clone() {
-        // Read before its place is given back.
+        // Read the message before its storage is released.
         if let Some((tier, location)) = delivery.content.place() {
             let ahead = state.read_ahead.get_or_insert_default();
             read.push(context.read_ahead(queue.store(), tier, location, ahead.of(tier)));
@@ -58,7 +58,8 @@ pub(crate) fn deliver(
         queue.leaves(context, state, delivery);
         count += 1;
     }
-    // Whoever has what needs no ack may ask the next moment whether the log knows that it has left.
+    // Pass the removals of no-ack deliveries to the log first. A client that receives one may
+    // immediately wait for its removal to be logged.
     queue.tell_gone(context, state);
     let clients = &mut *state.clients;
     let Ready {
@@ -79,7 +80,7 @@ pub(crate) fn deliver(
         let Some(holder) = clients.holders.get(&run[0].holder) else {
             continue;
         };
-        // The node that a guest comes from tells of it.
+        // The deliveries of a remote channel are traced on its own node.
         if is_traced && !holder.session.is_guest() {
             copies.extend(
                 out.iter()
@@ -117,8 +118,8 @@ fn trace(
     )
 }
 
-/// Deliveries that need no ack are settled when they leave, for clients of other nodes as well: those nodes take them
-/// even if they arrive when somebody else leads.
+/// Records no-ack deliveries as settled when they are sent. This includes those for clients of
+/// other nodes, which accept them even if they arrive after a change of leader.
 fn keep_taken(queue: &Queue, context: &QueueContext, run: &[&Delivery<Content>]) {
     if !queue.lane.is_replicated() {
         return;
@@ -132,7 +133,7 @@ fn keep_taken(queue: &Queue, context: &QueueContext, run: &[&Delivery<Content>])
     }
 }
 
-/// Finds the parts of so many deliveries. Those that are not in memory were `read`, in their order.
+/// Parses the blobs of `count` deliveries. `read` holds those that are not resident, in order.
 fn prepare<'a>(
     kind: QueueKind,
     tags: &'a FxHashMap<ConsumerId, ConsumerTag>,
@@ -146,7 +147,7 @@ fn prepare<'a>(
         unreadable: Vec::new(),
     };
     let mut read = read.iter();
-    // Those of the delivery before, which most have as well.
+    // Cache the names and tag of the previous delivery, which most deliveries share.
     let (mut names, mut consumer, mut tag) = (("", &b""[..]), None, None);
     for delivery in deliveries {
         let Some((blob, owner)) = find_blob(&delivery.content, &mut read, names) else {
@@ -175,7 +176,7 @@ fn prepare<'a>(
     ready
 }
 
-/// A message and what it lies in; `None` if it cannot be read.
+/// Returns a message and the buffer that contains it, or `None` if it cannot be read.
 #[inline(always)]
 fn find_blob<'a>(
     content: &'a Content,
@@ -195,8 +196,8 @@ fn find_blob<'a>(
     Some((Blob::parse_expecting(bytes, names)?, owner))
 }
 
-/// The property block as the consumer sees it, where it differs from the stored one: without
-/// blind copies, and with the counters that quorum queues add to redeliveries.
+/// Returns the property block for the consumer if it differs from the stored one: without the `BCC`
+/// header, and with the counters that quorum queues add to redeliveries.
 // rabbitmq: x-delivery-count and x-acquired-count are present on redeliveries only.
 #[inline]
 pub(crate) fn shown_properties(
@@ -243,8 +244,8 @@ fn edited_properties(
     Some(edited.ok()?.build())
 }
 
-/// Gives tags to a run of deliveries of one channel and pushes them, under the channel's lock. Answers the bytes that
-/// wait in its outbox.
+/// Assigns tags to consecutive deliveries of one channel and pushes them, under the channel's lock.
+/// Returns the pending bytes of its outbox.
 fn hand_over(
     context: &QueueContext,
     queue: &Queue,
@@ -255,7 +256,7 @@ fn hand_over(
 ) -> usize {
     let mut deliveries = holder.deliveries.lock();
     if !deliveries.open {
-        // The channel's end is on its way to this queue and takes these back.
+        // The channel is about to be detached from this queue, which requeues these deliveries.
         return 0;
     }
     deliveries.touch(queue.id, |id| context.has_queue(id));
@@ -269,7 +270,7 @@ fn hand_over(
         traffic.delivered(delivery.no_ack, delivery.redelivered);
         let unacked = &mut deliveries.unacked;
         *delivery_tag = if is_guest {
-            // Its own node gives the tag, and keeps it.
+            // The channel's own node assigns and tracks the tag.
             delivery.entry.0
         } else if delivery.no_ack {
             unacked.pass().0
@@ -284,7 +285,7 @@ fn hand_over(
     holder.session.options.outbox.push(holder.number, out)
 }
 
-/// The outbox is full: the consumers of these deliveries wait until the connection's writer has made room.
+/// Pauses the consumers of these deliveries until the connection's writer has drained the outbox.
 fn pause_until_drained(
     queue: &Arc<Queue>,
     machine: &mut QueueMachine<Content>,
@@ -298,8 +299,8 @@ fn pause_until_drained(
         machine.pause(*consumer, session.lack_of_room());
         session.wait_for_room(queue.id, *consumer);
     }
-    // The writer may have emptied the outbox between the push and the registration, and will not
-    // say so again.
+    // The writer may have drained the outbox between the push and the registration. It would not
+    // notify again.
     if session.options.outbox.waiting_bytes() <= OUTBOX_MARK / 2 {
         for consumer in consumers {
             machine.resume(consumer, session.lack_of_room());

@@ -1,9 +1,16 @@
-//! What the leader of a replicated queue is ahead of its group: ends, and the mark up to which messages may have been
-//! handed out.
+//! The delivery watermark of a replicated queue, and the leader's other uncommitted state.
 //!
-//! The next leader says `redelivered` of what lies before the last mark that was committed. So a backlog is handed out
-//! only that far, and the mark is kept a little ahead of it. A mark also reaches to the first message behind it, however
-//! late that comes, and a little further: a message that meets a waiting consumer after a quiet time is not held up.
+//! Deliveries are not logged, but a new leader must set `redelivered` on every message that its
+//! predecessor may have delivered. The leader therefore logs a *watermark*, which is a log index,
+//! and delivers only the messages that a committed watermark covers. The next leader marks all
+//! covered messages as redelivered. To keep a backlog flowing, the leader stages the next watermark
+//! before its deliveries reach the current one.
+//!
+//! A watermark also covers the first live message after it, however much later that is published,
+//! and [`WATERMARK_MARGIN`] further log entries. The end of that range is its *reach*. Thus a
+//! message that arrives for a waiting consumer after an idle period needs no extra commit. This is
+//! safe because a later leader computes at least the same reach: its first live message after the
+//! watermark is the same or a later one.
 
 use std::sync::Arc;
 
@@ -16,43 +23,47 @@ use crate::format::ids::{first_id_after, index_of};
 use crate::format::message_ref::Content;
 use crate::log::Ended;
 
-/// Messages that a mark is ahead at least, however far apart they lie in the log: so many leave for each commit.
+/// The least number of messages that a new watermark covers, however far apart they are in the log.
+/// At least this many can be delivered per commit.
 const MARK_AHEAD_MESSAGES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Uncommitted {
-    /// Until the group is told, at the end of the turn.
+    /// Removals that have not been passed to the group yet. That happens at the end of the turn.
     pub(super) ended: Ended,
-    /// The last mark that was staged under this leadership.
+    /// The last watermark that was staged under this leadership.
     asked_index: u64,
-    /// The last one that is committed.
+    /// The last watermark that was committed.
     allowed_index: u64,
-    /// How far that one reaches, once there is a message behind it.
+    /// The reach of the committed watermark. It is fixed once a message follows the watermark.
     reach_index: u64,
-    /// Whether what earlier leaders may have handed out is known as such.
+    /// Whether the messages that earlier leaders may have delivered are marked as redelivered.
     has_taken_over: bool,
 }
 
 impl QueueState {
-    /// The first message that waits for a mark.
+    /// Returns the first entry id that the committed watermark does not cover.
     pub(super) fn unmarked(&mut self) -> EntryId {
         let Some(own) = self.uncommitted.as_deref_mut() else {
             return EntryId(first_id_after(0));
         };
-        // Found once: what ends here afterwards may live on for the next leader.
+        // Compute the reach only once. A message that is removed here afterwards may still be live
+        // for the next leader.
         if own.reach_index <= own.allowed_index {
             own.reach_index = reach_of(own.allowed_index, &self.machine);
         }
         EntryId(first_id_after(own.reach_index))
     }
 
-    /// This node leads: what an earlier leader may have handed out is redelivered.
+    /// Marks the messages that an earlier leader may have delivered as redelivered. Called when
+    /// this node becomes the leader.
     pub(super) fn take_over(&mut self) {
         self.return_up_to(reach_of(self.ledger.handed_out_index(), &self.machine));
         self.uncommitted.get_or_insert_default().has_taken_over = true;
     }
 
-    /// The same before anything leaves: when a roll call ends, clients may be faster than its word to each queue.
+    /// Calls `take_over` unless that was done. Must precede any delivery, because a client can
+    /// reach a queue before the queue is notified that the resync has ended.
     #[inline]
     pub(super) fn take_over_once(&mut self) {
         let own = self.uncommitted.as_deref();
@@ -62,8 +73,9 @@ impl QueueState {
     }
 }
 
-/// The last log index whose messages may be handed out under a committed mark. A later leader finds no less: its first
-/// message behind the mark is the same, or a later one.
+/// Returns the last log index whose messages may be delivered under a committed watermark. A later
+/// leader computes no less, because its first live message after the watermark is the same or a
+/// later one.
 fn reach_of(mark_index: u64, machine: &QueueMachine<Content>) -> u64 {
     if mark_index == 0 {
         return 0;
@@ -75,7 +87,8 @@ fn reach_of(mark_index: u64, machine: &QueueMachine<Content>) -> u64 {
 }
 
 impl Queue {
-    /// This message is handed out, or waits to be: asks for the next mark, if that is due.
+    /// Stages the next watermark if one is due. `entry` is being delivered, or waits for a
+    /// watermark.
     pub(super) fn mark_ahead(
         &self,
         context: &QueueContext,
@@ -90,7 +103,7 @@ impl Queue {
             return;
         };
         if !context.leads(self.lane) {
-            // It would count as asked for under the next leadership.
+            // A watermark staged now would count as staged under this node's next leadership.
             return;
         }
         let ahead = state
@@ -104,7 +117,8 @@ impl Queue {
         context.groups.hurry(group);
     }
 
-    /// Somebody is about to take messages. Answers whether the first of them has no mark yet; then that is asked for.
+    /// Stages a watermark for the head of the queue if one is due, before a client takes messages.
+    /// Returns whether the committed watermark does not cover the head yet.
     pub(super) fn mark_head(&self, context: &QueueContext, group: u32) -> bool {
         let next = context
             .groups
@@ -116,7 +130,7 @@ impl Queue {
         head >= state.unmarked()
     }
 
-    /// A mark is committed.
+    /// Records a committed watermark, and dispatches the messages that it covers.
     pub(crate) fn marked(
         self: &Arc<Self>,
         context: &QueueContext,

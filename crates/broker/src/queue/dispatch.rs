@@ -1,5 +1,5 @@
-//! Messages enter and are handed out, where what consumers have in hand may be limited: then each
-//! consumer's user and vhost are asked first. While nobody has such a limit, that costs one load.
+//! Calls the state machine to enqueue and dispatch messages, subject to fencing, the delivery
+//! watermark and unacked quotas. While no tenant has a quota, that check costs one atomic load.
 
 use std::sync::Arc;
 
@@ -14,7 +14,11 @@ use crate::client::unacked_quota::{self, Counts};
 use crate::format::message_ref::Content;
 
 impl Queue {
-    /// Nothing leaves before it is known who leads, who holds what, and where dead letters go. Answers whether that is open.
+    /// Suspends the machine while the node is fenced or starting, and otherwise resumes it. Returns
+    /// whether it is suspended.
+    ///
+    /// No message may leave the queue until the node knows that it leads, which messages the
+    /// clients hold, and where dead letters are routed.
     #[inline]
     pub(super) fn suspend_if_unsure(&self, context: &QueueContext, state: &mut QueueState) -> bool {
         let is_unsure = context.withholds(self.lane) || context.is_starting();
@@ -25,7 +29,7 @@ impl Queue {
         is_unsure
     }
 
-    /// A row of messages enters.
+    /// Enqueues a run of messages.
     #[inline(always)]
     pub(super) fn take_in(
         self: &Arc<Self>,
@@ -40,7 +44,7 @@ impl Queue {
         machine.enqueue_row(now, row, messages, effects, &mut ask);
     }
 
-    /// Messages are handed out.
+    /// Dispatches ready messages to consumers, within `budget`.
     pub(super) fn dispatch(
         self: &Arc<Self>,
         context: &QueueContext,

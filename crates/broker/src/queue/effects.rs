@@ -18,8 +18,8 @@ use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::IncidentKind;
 
 impl Queue {
-    /// Carries the effects out, in their order; deliveries of one holder go together. Answers what could not
-    /// be delivered.
+    /// Executes the pending effects in order, with the deliveries first and batched by channel.
+    /// Returns the deliveries whose message cannot be read.
     pub(super) fn perform(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -43,7 +43,7 @@ impl Queue {
             .stats
             .counters
             .acked(state.clients.traffic.ack - acked_before);
-        // Keeps the capacity.
+        // Put the list back to keep its capacity.
         *state.scratch.effects() = effects;
         if state.ledger.wants_joining() {
             state.join_ledger();
@@ -59,7 +59,7 @@ impl Queue {
         after: &mut After,
     ) {
         match effect {
-            // They have left already.
+            // `deliver` has already sent it.
             Effect::Deliver(delivery) => drop(delivery),
             Effect::Refused { id, content, why } => {
                 state.memory.refused(id, &content);
@@ -170,7 +170,7 @@ impl Queue {
     }
 }
 
-/// Of what a message died that had nowhere to go.
+/// Returns the death reason of a message that was removed without being dead-lettered.
 #[inline]
 fn death_of(why: Gone) -> Option<DeathReason> {
     match why {

@@ -1,4 +1,5 @@
-//! Messages of a batch enter a queue, in rows of those that the queue cannot tell apart but by their size.
+//! Enqueues the messages of a batch. A *run* is a sequence of messages that differ only in size as
+//! far as the queue is concerned, and is enqueued in one call.
 
 use std::sync::Arc;
 
@@ -12,16 +13,17 @@ use super::{After, Queue, QueueState, resident};
 use crate::format::batch::{BlobPlace, EntryMeta};
 use crate::format::message_ref::Batch;
 
-/// Messages that are about to enter, one after the other.
+/// A run of messages to be enqueued.
 pub(crate) struct Arrivals<'a> {
-    /// The others have the ids behind it. None where the queue gives them.
+    /// The id of the first message, which the others follow. `None` if the queue assigns the ids.
     pub(crate) first_id: Option<EntryId>,
     pub(crate) meta: &'a EntryMeta,
     pub(crate) blobs: &'a [BlobPlace],
 }
 
 impl Arrivals<'_> {
-    /// Takes its ids from `next_id` on, unless it has its own.
+    /// Converts the run for the state machine. Without ids of its own, it takes them from
+    /// `next_id`.
     fn row(&self, next_id: &mut u64) -> Row {
         let first_id = self.first_id.unwrap_or_else(|| {
             let first_id = EntryId(*next_id);
@@ -40,8 +42,8 @@ impl Arrivals<'_> {
 }
 
 impl Queue {
-    /// Messages enter, in order, and are dispatched. Answers the id of the first one that came
-    /// without its own.
+    /// Enqueues the runs in order and dispatches. Returns the first id that the queue assigned
+    /// itself.
     pub(crate) fn enqueue<'a>(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -62,11 +64,13 @@ impl Queue {
                 let ids = (row.first_id.0..).take(arrivals.blobs.len());
                 after.refused.extend(ids.map(EntryId));
             }
-            // Until then they go in all the same: members of a group must agree, and the deletion may yet be refused.
+            // Until the queue is deleted, even refused messages are enqueued: the members of a
+            // group must agree, and the deletion may still fail.
             if state.deleted {
                 continue;
             }
-            // Whoever waits gets messages as they come: priorities order what has to wait.
+            // Dispatch before the priority changes. Waiting consumers get messages in order of
+            // arrival, and priorities order only the backlog.
             let before = priority.replace(row.priority);
             if before.is_some_and(|before| !state.machine.rank_alike(before, row.priority)) {
                 self.run(context, now, &mut state, after);
@@ -86,7 +90,7 @@ impl Queue {
         first_inline_id
     }
 
-    /// Counts the messages of a row and gives them to the machine.
+    /// Counts a run in the memory accounting and the statistics, and passes it to the machine.
     fn enter_row(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -99,7 +103,7 @@ impl Queue {
         for blob in blobs {
             state.memory.enters_at(batch, blob.at, blob.len);
             arrived.add(Load::of(self.logical_bytes(blob.lengths), blob.len.into()));
-            // rabbitmq: nobody has published a dead letter
+            // rabbitmq: dead letters do not count as publishes
             published += u64::from(!blob.dead_lettered);
         }
         state.arrived.add(arrived);
@@ -111,7 +115,8 @@ impl Queue {
         self.take_in(context, now, state, (row, messages), after);
     }
 
-    /// What ends as it arrives had its chance: a consumer that was ready has taken it.
+    /// Expires the messages that are due on arrival. Any consumer that was ready has already
+    /// received them.
     // rabbitmq: classic queues, a time to live of 0
     fn end_at_once(
         self: &Arc<Self>,

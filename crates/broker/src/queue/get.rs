@@ -41,10 +41,10 @@ impl Queue {
             let Some(mut got) = machine.get(now, holder.id, no_ack, effects)? else {
                 break;
             };
-            // rabbitmq: what has expired behind a message is not left behind it.
+            // rabbitmq: expired messages behind the fetched one are removed at once.
             machine.expire(now, effects);
             got.ready_left = machine.counts().ready;
-            // Read before its place is given back.
+            // Load the message before its storage is released.
             let loaded = context.load(self.store(), &got.delivery.content);
             self.leaves(context, &mut state, &got.delivery);
             if let Some(loaded) = loaded {
@@ -63,7 +63,8 @@ impl Queue {
         Ok(fetched)
     }
 
-    /// Holds those of these messages that are ready, for this channel; answers which.
+    /// Assigns those of `entries` that are ready to this channel as unacked. Returns the entries
+    /// that the channel then has.
     pub(crate) fn hold_chosen(
         &self,
         context: &QueueContext,

@@ -1,12 +1,17 @@
-//! What a queue has in its segments and its machine does not know yet: taken in when somebody needs the
-//! queue, so that a start looks only at the queues that the journal has something of.
+//! Loads a queue's segments into its state machine on demand, so that a start has to read only the
+//! queues that have commands in the journal.
 //!
-//! Knows the order: what was flushed earlier has lower ids, except where it was paged out ahead of
-//! its journal file. So items enter by id, before whatever the journal brings next.
+//! A recovered queue is *unloaded* until a thread locks it with [`StateLock::lock`] or
+//! `lifecycle::preload` reaches it. Its checkpoint says which stored messages are still live.
 //!
-//! The log of a replicated queue is applied again only when a leader says so, perhaps long after all segments were
-//! taken in, and can add nothing in front of them. So whoever writes to such a queue's segments leaves no live message
-//! out that is older than the one written.
+//! The machine needs its entries in id order. Messages that were flushed earlier have lower ids,
+//! unless they were paged out before their journal file was flushed. So replay calls
+//! [`QueueState::load_below`] before it applies a command, which merges the segments and the
+//! journal by id.
+//!
+//! A replicated queue's log is reapplied only when a leader reports it committed. That can be long
+//! after all segments were loaded, and no entry can then be inserted before theirs. Code that
+//! writes a message to such a queue's segments must therefore also write all older live messages.
 
 use std::ops::DerefMut;
 use std::sync::{Arc, Weak};
@@ -22,7 +27,7 @@ use crate::format::checkpoint::{Checkpoint, Ledger};
 use crate::format::ids::first_id_after;
 use crate::format::message_ref::{Content, stored_at_rest};
 
-/// The state of a queue behind its lock. Whoever takes it finds everything in it.
+/// The lock around a queue's state. `lock` always returns a fully loaded queue.
 pub(crate) struct StateLock(Mutex<QueueState>);
 
 impl StateLock {
@@ -30,7 +35,7 @@ impl StateLock {
         Self(Mutex::new(state))
     }
 
-    /// Takes the lock; the first one after the start waits until the queue's segments are read.
+    /// Takes the lock. The first call after a start blocks until the queue's segments are loaded.
     pub(crate) fn lock(&self) -> MutexGuard<'_, QueueState> {
         let mut state = self.0.lock();
         if state.cold.is_some() {
@@ -39,13 +44,13 @@ impl StateLock {
         state
     }
 
-    /// Takes the lock of a queue that is being recovered, and perhaps not needed.
+    /// Takes the lock without loading the segments, for a queue that may not be needed yet.
     pub(crate) fn lock_cold(&self) -> impl DerefMut<Target = QueueState> + '_ {
         self.0.lock()
     }
 }
 
-/// Takes in everything. What cannot be read stops the node: nothing is thrown away silently.
+/// Loads all segments. A read error fails the node, so that no message is dropped silently.
 #[cold]
 fn warm(state: &mut QueueState) {
     let failing = state.cold.as_ref().and_then(|cold| cold.context.upgrade());
@@ -56,7 +61,7 @@ fn warm(state: &mut QueueState) {
         }
     }
     let lane = state.cold.take().map(|cold| cold.lane);
-    // What a follower decided would be one rule too many; it does this when it begins to lead.
+    // Only the leader runs queue rules. A follower does this when it becomes the leader.
     let leads = failing
         .zip(lane)
         .is_some_and(|(context, lane)| context.leads(lane));
@@ -65,25 +70,27 @@ fn warm(state: &mut QueueState) {
     }
 }
 
+/// The progress of loading one queue's segments.
 pub(crate) struct Cold {
     context: Weak<QueueContext>,
     store: StoreId,
     lane: Lane,
     segments: Arc<SegmentStore>,
-    /// Everything below is dead.
+    /// The checkpoint's floor: all entries with a lower id are removed.
     floor: u64,
-    /// What was read, in order of ids, and how much of it was taken in.
+    /// The items that were read last, sorted by id, and how many of them are already in the
+    /// machine.
     items: Vec<RecoveredItem>,
     taken: usize,
-    /// Memory that segments are read into.
+    /// A reusable buffer for reading segments.
     table: Vec<u8>,
-    /// Segments that are not read yet, in groups whose ids do not overlap, the newest first; none before
-    /// they were looked at.
+    /// The unread segments, newest first, in groups whose id ranges do not overlap each other.
+    /// `None` until the segments have been listed.
     groups: Option<Vec<Vec<SegmentSpan>>>,
 }
 
 impl QueueState {
-    /// Makes the queue cold: its segments and checkpoint are taken in later.
+    /// Restores the checkpoint and marks the queue as unloaded. Its segments are loaded later.
     pub(crate) fn cool(&mut self, context: &QueueContext, queue: &Queue, checkpoint: Checkpoint) {
         self.cold = Some(Box::new(Cold {
             context: context.weak_context.clone(),
@@ -99,7 +106,7 @@ impl QueueState {
         self.ledger = Ledger::resume(checkpoint);
     }
 
-    /// Takes in what lies in segments with ids below this one.
+    /// Loads the stored messages whose ids are less than `below`.
     pub(crate) fn take_in(&mut self, below: u64) -> Result<(), StorageError> {
         let Some(mut cold) = self.cold.take() else {
             return Ok(());
@@ -109,7 +116,7 @@ impl QueueState {
         taken.map(|_| ())
     }
 
-    /// Takes in about a segment; answers whether there may be more.
+    /// Loads about one segment. Returns whether there may be more.
     pub(crate) fn take_in_some(&mut self) -> Result<bool, StorageError> {
         let Some(mut cold) = self.cold.take() else {
             return Ok(false);
@@ -119,7 +126,8 @@ impl QueueState {
         taken
     }
 
-    /// Takes in what lies below an id, from so many groups at most; answers whether there is more.
+    /// Loads the messages with ids less than `below`, reading at most `groups_max` groups of
+    /// segments. Returns whether there may be more.
     fn take_in_from(
         &mut self,
         cold: &mut Cold,
@@ -145,14 +153,15 @@ impl QueueState {
         }
     }
 
-    /// Takes in items that wait alike.
+    /// Restores a run of items that differ only in size and have neither an expiry nor a delivery
+    /// state.
     fn restore_alike(&mut self, cold: &Cold, items: &[RecoveredItem]) {
         let is_in_order = |first: &RecoveredItem| {
             let last = self.machine.last_id();
             last.is_none_or(|last| last.0 < first.id)
         };
         let Some(first) = items.first().filter(|first| is_in_order(first)) else {
-            // One by one it is found out which of them are not.
+            // Restore them one by one, to find those that are out of order.
             return items
                 .iter()
                 .for_each(|item| self.restore_stored(cold, item));
@@ -186,12 +195,13 @@ impl QueueState {
         }
     }
 
-    /// What may have been delivered before the restart is redelivered.
+    /// Marks the messages up to the delivery watermark as redelivered, because they may have been
+    /// delivered before the restart.
     pub(super) fn return_handed_out(&mut self) {
         self.return_up_to(self.ledger.handed_out_index());
     }
 
-    /// Messages up to this log index are redelivered.
+    /// Marks the messages up to this log index as redelivered.
     pub(super) fn return_up_to(&mut self, handed_out_index: u64) {
         if handed_out_index == 0 {
             return;
@@ -211,7 +221,8 @@ impl QueueState {
 }
 
 impl Cold {
-    /// The next items with ids below this one that can be taken in together: one, or several that wait alike.
+    /// Returns the next items with ids less than `below` that can be restored together: a single
+    /// item, or a run for `restore_run`.
     fn next_alike(&self, below: u64, ledger: &Ledger) -> Option<&[RecoveredItem]> {
         let left = &self.items[self.taken..];
         let first = left.first().filter(|first| first.id < below)?;
@@ -222,7 +233,7 @@ impl Cold {
         Some(&left[..alike.count().max(1)])
     }
 
-    /// The size of a message as its queue counts it.
+    /// Returns the size of a message as its queue's limits count it.
     fn bytes_of(item: &RecoveredItem) -> u32 {
         let uncounted = Attributes::unpack(item.attributes).uncounted_bytes;
         item.location
@@ -230,7 +241,8 @@ impl Cold {
             .saturating_sub(uncounted.map_or(0, u32::from))
     }
 
-    /// Reads the next segments, if any item in them may lie below an id; answers whether it did.
+    /// Reads the next group of segments, if it may contain an id less than `below`. Returns whether
+    /// it read one.
     fn read_next_group(&mut self, below: u64, ledger: &Ledger) -> Result<bool, StorageError> {
         let mut groups = match self.groups.take() {
             Some(groups) => groups,
@@ -242,7 +254,8 @@ impl Cold {
         };
         let next = groups.pop_if(|group| begins_below(group));
         let read = next.as_ref().map(|group| self.load_alive(group, ledger));
-        // What cannot be read stays in line, so that nothing behind it is taken for all there is.
+        // Put an unreadable group back, so that later calls cannot skip it and treat the queue as
+        // complete.
         if matches!(read, Some(Err(_))) {
             groups.extend(next.clone());
         }
@@ -256,7 +269,8 @@ impl Cold {
         Ok(true)
     }
 
-    /// Reads the items that live by the checkpoint.
+    /// Reads the items of a group that are live according to the checkpoint, and releases the
+    /// others.
     fn load_alive(&mut self, group: &[SegmentSpan], ledger: &Ledger) -> Result<(), StorageError> {
         self.items.clear();
         self.taken = 0;
@@ -275,7 +289,7 @@ impl Cold {
         let mut dead = Vec::new();
         let mut last = None;
         self.items.retain(|item| {
-            // A copy that a crash left behind a finished one is dead as well.
+            // A duplicate that a crash left next to a complete copy is released too.
             let alive = item.id >= self.floor && !ledger.is_dead(item.id) && last != Some(item.id);
             last = Some(item.id);
             if !alive {
@@ -288,8 +302,8 @@ impl Cold {
     }
 }
 
-/// Segments by their ids, those together that overlap: of compacted ones, and of copies that a crash left
-/// behind. The newest group and, within a group, the lowest id first.
+/// Groups the segments whose id ranges overlap, which happens after compaction and with copies that
+/// a crash left. The newest group comes first. Within a group, the lowest id comes first.
 fn groups_of(mut spans: Vec<SegmentSpan>) -> Vec<Vec<SegmentSpan>> {
     spans.sort_unstable_by_key(|span| span.first_id);
     let mut groups: Vec<Vec<SegmentSpan>> = Vec::new();

@@ -1,4 +1,5 @@
-//! A queue of a replica group changes hands: its leader steps down here, another begins there.
+//! A replicated queue's part in a change of leader: stepping down on the old leader, and
+//! reattaching consumers on the new one. `replication::failover` drives this.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::format::delivery_state::Counted;
 use crate::format::message_ref::Content;
 
 impl Queue {
-    /// Another node leads: consumers and deliveries are its business. Messages stay as the log has
-    /// them.
+    /// Drops all consumers and deliveries, which now belong to the new leader. The messages stay as
+    /// the log has them.
     pub(crate) fn step_down(&self, settings: &QueueSettings) {
         self.with_state(|state| {
             let entries = state.machine.live_from(EntryId(0)).map(|entry| Entry {
@@ -39,14 +40,18 @@ impl Queue {
         });
     }
 
-    /// Whether the node has ceased to lead since a client was let through; to be asked under the lock. Such a client is
-    /// treated as if it had come just before: it holds nothing, and its consumers are attached again. Else its end would
-    /// go to the next leader only, and it would keep messages for ever once this node leads again.
+    /// Returns whether this node has stopped leading since the caller checked. Must be called under
+    /// the queue's lock.
+    ///
+    /// The request is then treated as if it had arrived just before the step-down: the client holds
+    /// no messages, and its consumers are attached again. Otherwise its close would reach only the
+    /// next leader, and it would hold messages here forever once this node leads again.
     pub(super) fn has_stepped_down(&self, context: &QueueContext, _locked: &QueueState) -> bool {
         !context.leads(self.lane)
     }
 
-    /// A message came back to an earlier leader. That counts unless this one has done something with it since.
+    /// Applies a requeue that an earlier leader handled, unless this leader has acted on the
+    /// message since.
     pub(crate) fn returned_before(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -66,8 +71,10 @@ impl Queue {
         self.enforce_rules(context, after);
     }
 
-    /// Adds a consumer with what it has in hand from an earlier leader. One that is there already
-    /// stays; what it was given and has not in hand was lost on its way, or its ack was, and goes back.
+    /// Adds a consumer together with the unacked deliveries that it has from an earlier leader.
+    ///
+    /// If the consumer already exists, it is kept. Its deliveries that are not in `held` are
+    /// requeued, because either the delivery or its ack was lost.
     pub(crate) fn take_back(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -109,7 +116,8 @@ impl Queue {
 }
 
 impl QueueState {
-    /// Goes on with a machine in which nobody holds anything; its messages stand as the ledger says.
+    /// Replaces the state machine with one that has no consumers or unacked deliveries, and applies
+    /// the recorded delivery states to it.
     pub(crate) fn replace(&mut self, machine: QueueMachine<Content>) {
         self.machine = machine;
         for (id, counted) in self.ledger.counted() {

@@ -1,28 +1,28 @@
-//! The same trouble again and again in one queue: how often, and when somebody is to be told. However
-//! much of it there is, it is told as one event a minute.
+//! Throttles a queue's recurring incidents. Every occurrence is counted, but at most one event per
+//! kind is reported each minute.
 
 use broker_core::{Millis, Timestamp};
 
 use super::unreadable::SetAside;
 
-/// Least time between two events about one queue.
+/// The shortest interval between two events of one kind in one queue.
 const TELL_EVERY: Millis = Millis(60_000);
 
-/// One for each kind of trouble.
+/// A queue's throttles, one for each kind of incident.
 #[derive(Debug, Default)]
 pub(crate) struct Storms {
-    /// Publishes that the queue refused since it was full.
+    /// Publishes that the queue refused because it was full.
     pub(crate) refusals: Storm,
-    /// Messages that could not be read from the disk.
+    /// Messages that could not be read from disk.
     pub(crate) unreadable: Storm,
-    /// Those of them that wait for a retry.
+    /// The unreadable messages that wait for a retry.
     pub(crate) set_aside: SetAside,
 }
 
-/// See the module. Under the queue's lock.
+/// Counts and throttles one kind of incident. Guarded by the queue's lock.
 #[derive(Debug, Default)]
 pub(crate) struct Storm {
-    /// Since the queue came to this node.
+    /// The occurrences since the queue was created or recovered on this node.
     total: u64,
     last_at: Option<Timestamp>,
     told_at: Option<Timestamp>,
@@ -30,7 +30,7 @@ pub(crate) struct Storm {
 }
 
 impl Storm {
-    /// So many more. Answers how many an event is to tell of, if one is due.
+    /// Counts `more` occurrences. If an event is due, returns the number that it must report.
     pub(crate) fn add(&mut self, now: Timestamp, more: u64) -> Option<u64> {
         self.total += more;
         self.untold += more;
@@ -45,7 +45,7 @@ impl Storm {
         Some(std::mem::take(&mut self.untold))
     }
 
-    /// How often in all, and when last.
+    /// Returns the total number of occurrences, and the time of the last one.
     pub(crate) fn so_far(&self) -> Option<(u64, Timestamp)> {
         Some((self.total, self.last_at?))
     }

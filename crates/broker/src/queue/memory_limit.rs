@@ -1,28 +1,26 @@
-//! A queue's own limit of memory: when it pages out, and when its publishers wait for it.
-//!
-//! Knows what the queue keeps and what is on its way to it; not who waits.
+//! A queue's own memory limit. Decides from the resident and in-flight bytes when the queue pages
+//! out, and when its publishers are held.
 
 use broker_core::flow::HIGH_WATER_DEFAULT_PERCENT;
 use broker_core::settings::{Overflow, QueueSettings};
 
-/// A part of a queue's own limit of memory by which what it keeps must grow before it is asked to page
-/// out once more.
+/// A page-out is requested again when the resident bytes have grown by the limit divided by this.
 const PAGE_OUT_AGAIN_PART: u64 = 16;
 
-/// A queue's own limit of memory.
+/// The state of a queue's own memory limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemoryLimit {
     pub(super) limit_bytes: Option<u64>,
-    /// What is kept in memory when the queue is asked to page out.
+    /// The resident bytes above which the queue pages out, and which it keeps when it does.
     pub(super) mark_bytes: u64,
-    /// Publishers are held at the limit.
+    /// Whether publishers are held at the limit.
     pub(super) holds: bool,
     pub(super) resident_bytes: u64,
     pub(super) is_full: bool,
-    /// What it kept when it was asked to page out last; 0 when it is below its mark.
+    /// The resident bytes at the last page-out request, or 0 while below the high-water mark.
     asked_at_bytes: u64,
-    /// What came in beyond the limit without being asked: dead letters, what other nodes publish,
-    /// one message that is larger than the limit, and what was there before the limit.
+    /// Bytes that may exceed the limit because they bypass it: dead letters, publishes on other
+    /// nodes, a single message larger than the limit, and messages from before the limit was set.
     pub(super) beyond_bytes: u64,
 }
 
@@ -46,15 +44,16 @@ impl MemoryLimit {
         self.note(self.resident_bytes, under_way_bytes);
     }
 
-    /// Whether a publisher's message comes in. One that is larger than the limit comes in alone.
+    /// Returns whether a published message fits. One that is larger than the limit is admitted only
+    /// when nothing is resident or in flight.
     pub(super) fn takes(&self, under_way_bytes: u64, bytes: u64) -> bool {
         let limit = self.limit_bytes.filter(|_| self.holds);
         let soon = self.resident_bytes.saturating_add(under_way_bytes);
         limit.is_none_or(|limit| soon == 0 || soon.saturating_add(bytes) <= limit)
     }
 
-    /// The queue keeps so many bytes in memory, and so many come soon. What was full has room again a
-    /// tenth below.
+    /// Updates the resident and in-flight bytes. A full queue has capacity again at 90 % of its
+    /// limit.
     pub(super) fn note(&mut self, resident_bytes: u64, under_way_bytes: u64) {
         self.resident_bytes = resident_bytes;
         let soon = resident_bytes.saturating_add(under_way_bytes);
@@ -74,14 +73,14 @@ impl MemoryLimit {
         );
     }
 
-    /// What the queue may keep, if it is to page out the rest now.
+    /// Returns the bytes to keep in memory, if a page-out is due now.
     pub(super) fn page_out(&mut self) -> Option<u64> {
         if self.resident_bytes <= self.mark_bytes {
             self.asked_at_bytes = 0;
             return None;
         }
         let step = self.limit_bytes.unwrap_or(0) / PAGE_OUT_AGAIN_PART;
-        // What came while it paged is asked for when it has paged.
+        // Small growth during a page-out is left to `page_out_rest`.
         let asked = self.asked_at_bytes..self.asked_at_bytes + step.max(1);
         if asked.contains(&self.resident_bytes) {
             return None;
@@ -90,14 +89,14 @@ impl MemoryLimit {
         Some(self.mark_bytes)
     }
 
-    /// What the queue may keep, if it was asked to page and is not down to its mark: more came while it
-    /// paged.
+    /// Returns the bytes to keep in memory, if the queue is still above its high-water mark after a
+    /// page-out because more messages arrived meanwhile.
     pub(super) fn page_out_rest(&mut self) -> Option<u64> {
         (self.asked_at_bytes > 0 && self.resident_bytes > self.mark_bytes)
             .then_some(self.mark_bytes)
     }
 
-    /// What the queue may keep so that a message that waits has room.
+    /// Returns the bytes to keep in memory so that a parked message of this size fits.
     pub(super) fn page_out_for(&self, bytes: u64) -> Option<u64> {
         let limit = self.limit_bytes.filter(|limit| self.mark_bytes < *limit)?;
         Some(limit.saturating_sub(bytes).min(self.mark_bytes))

@@ -1,4 +1,5 @@
-//! Messages that wait for a queue, with their publisher.
+//! Parked messages: publishes that wait, in memory or in their channel's spill file, until a queue
+//! admits them.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -14,8 +15,8 @@ use crate::client::spill::Spot;
 use crate::format::batch::{self, EntryMeta, NewMessage};
 use crate::log::completion::Origin;
 
-/// A message that waits, once for all queues that it waits for. Its bytes count until the last of
-/// them has it.
+/// The content of a parked message, shared by all queues that it waits for. Its bytes are counted
+/// until the last of them has taken it.
 pub(crate) struct ParkedMessage {
     bytes: ParkedBytes,
     len: u64,
@@ -30,8 +31,9 @@ enum ParkedBytes {
 }
 
 impl ParkedMessage {
-    /// Takes a message's bytes over; `None` when there is no room for it. A part of a commit
-    /// always finds room, since its other parts may be in their queues already.
+    /// Copies a message to memory or to the spill file. Returns `None` if neither has capacity. A
+    /// message of a transaction commit may exceed the bounds, because the commit's other messages
+    /// may already be enqueued.
     pub(crate) fn new(
         context: &QueueContext,
         holder: &Arc<Holder>,
@@ -76,7 +78,7 @@ impl ParkedMessage {
         }))
     }
 
-    /// The message's bytes; `None` when they cannot be read back.
+    /// Returns the message's blob, or `None` if it cannot be read from the spill file.
     pub(crate) fn blob(&self) -> Option<Bytes> {
         match &self.bytes {
             ParkedBytes::Memory(bytes) => Some(bytes.clone()),
@@ -93,7 +95,7 @@ impl ParkedMessage {
 
 impl Drop for ParkedMessage {
     fn drop(&mut self) {
-        // A node that is gone counts nothing.
+        // The node has shut down, so there are no counters to update.
         let Some(context) = self.context.upgrade() else {
             return;
         };
@@ -113,19 +115,20 @@ impl Drop for ParkedMessage {
     }
 }
 
-/// A message's way into one queue, which is closed at the moment.
+/// A message that is parked for one queue.
 pub(crate) struct Parked {
     pub(crate) message: Arc<ParkedMessage>,
-    /// What the queue's limits count.
+    /// The bytes that the queue's limits count.
     pub(crate) bytes: u32,
     pub(crate) origin: Origin,
     pub(crate) since: Timestamp,
-    /// Its number among the messages that have waited for the queue here; set by the gate.
+    /// The message's sequence number among those parked for the queue on this node. Admission
+    /// control assigns it.
     pub(crate) ticket: u64,
 }
 
 impl Parked {
-    /// Whether it is a part of a transaction that is being committed.
+    /// Returns whether the message belongs to a transaction that is being committed.
     pub(crate) fn is_of_commit(&self) -> bool {
         matches!(self.origin, Origin::Commit { .. })
     }

@@ -13,7 +13,7 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// The statistics of a queue have changed.
     fn note_news(&self, queue: QueueId);
 
-    /// A queue is new, or its limits are.
+    /// A queue was created, or its limits have changed.
     fn note_limits(&self, queue: &Queue);
 
     /// A consumer has left its queue.
@@ -22,6 +22,6 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// Deliveries have timed out. Called before they are delivered again.
     fn tell_late(&self, queue: QueueId, late: &TimedOut);
 
-    /// Deliveries that need no ack have left a queue that this node leads.
+    /// A queue that this node leads has sent no-ack deliveries.
     fn taken_for_good(&self, queue: &Queue, entries: &[EntryId]);
 }

@@ -1,5 +1,5 @@
-//! What the log learns of a durable queue's messages: that they may have been handed out, and that
-//! they have left for good.
+//! Logs what happens to a durable queue's messages after they are enqueued: delivery watermarks,
+//! requeues and removals. `format::checkpoint` explains how recovery uses them.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::format::ids::index_of;
 use crate::format::message_ref::Content;
 
 impl Queue {
-    /// A logged message is handed out: after a crash it must come back as redelivered.
+    /// Logs a new watermark if this delivery needs one, so that the message is marked `redelivered`
+    /// after a crash.
     fn hand_out(&self, context: &QueueContext, ledger: &mut Ledger, delivery: &Delivery<Content>) {
         let Some(group) = self.lane.group() else {
             return;
@@ -26,8 +27,8 @@ impl Queue {
         }
     }
 
-    /// Whether deliveries of the queue need a mark in the log that is not there yet. The caller
-    /// waits for the group before the first one.
+    /// Returns the queue's group if deliveries need a watermark that is not in the log yet. The
+    /// caller must wait for that group before the first delivery.
     pub(crate) fn wants_first_mark(&self, context: &QueueContext) -> Option<u32> {
         let group = self.lane.group()?;
         if self.lane.is_replicated() {
@@ -44,7 +45,8 @@ impl Queue {
         Some(group)
     }
 
-    /// For a member that gets a snapshot, and so misses the entry with the mark.
+    /// Logs the current watermark again, for a member that receives a snapshot and so misses the
+    /// original entry.
     pub(crate) fn mark_again(&self, context: &QueueContext) {
         let up_to_index = self.state.lock().ledger.handed_out_index();
         if let (Some(group), 1..) = (self.lane.group(), up_to_index) {
@@ -52,7 +54,8 @@ impl Queue {
         }
     }
 
-    /// The node stops in order: what was handed out has come back and is counted exactly.
+    /// Clears the watermark at a clean shutdown, when all unacked messages have been requeued with
+    /// their exact counts.
     pub(crate) fn take_mark_back(&self, context: &QueueContext) {
         let Some(group) = self.lane.group() else {
             return;
@@ -61,7 +64,8 @@ impl Queue {
             return;
         }
         let state = self.state.lock_cold();
-        // A queue that nobody has asked for keeps the mark of its last life; so does one with clients of other nodes.
+        // An unloaded queue keeps the watermark of the previous run. A queue with remote channels
+        // keeps its watermark too.
         if state.cold.is_none()
             && !state
                 .clients
@@ -74,24 +78,24 @@ impl Queue {
         }
     }
 
-    /// Takes in a piece of what is on disk; answers whether there may be more. What cannot be read is left
-    /// to `warm_up`, which says so and stops the node.
+    /// Loads about one segment. Returns whether there may be more. A read error is left to
+    /// `finish_loading`, which logs it and fails the node.
     pub(crate) fn take_in_some(&self) -> bool {
         self.state.lock_cold().take_in_some().unwrap_or(false)
     }
 
-    /// Takes in what is on disk, and the deadlines of what was restored begin to count.
+    /// Loads the remaining segments, and starts the deadlines of the restored messages.
     pub(crate) fn warm_up(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
         drop(self.state.lock());
         if context.is_clustered() {
-            // They may have changed while the node was away.
+            // The queue's settings may have changed while the node was down.
             return self.enforce_rules(context, after);
         }
         self.act(context, after, |_, _, _| {});
     }
 
-    /// This node begins to lead the queue: what may have been delivered before is redelivered, and the
-    /// deadlines of what was restored begin to count.
+    /// Called when this node starts to lead the queue. Marks the messages that may have been
+    /// delivered as redelivered, and starts the deadlines of the restored messages.
     pub(crate) fn awake(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
         if !context.leads(self.lane) {
             return;
@@ -100,12 +104,13 @@ impl Queue {
             true => self.state.lock().take_over(),
             false => self.state.lock().return_handed_out(),
         }
-        // Nobody has told this node when it was used last.
+        // This node does not know when the queue was last used.
         self.touch();
         self.enforce_rules(context, after);
     }
 
-    /// A delivery is about to leave. One that needs no ack ends with that.
+    /// Called just before a delivery is sent. Advances the watermark, and removes the message if it
+    /// needs no ack.
     #[inline(always)]
     pub(crate) fn leaves(
         &self,
@@ -123,7 +128,8 @@ impl Queue {
         }
     }
 
-    /// A message has left for good: its place is given back, and the log will learn of it.
+    /// Handles a message that has left the queue permanently: releases its storage, and collects
+    /// its removal for the log.
     #[inline(always)]
     pub(super) fn ended(
         &self,
@@ -157,7 +163,7 @@ impl Queue {
             .ended(id, matches!(content, Content::Stored(_)));
     }
 
-    /// The log learns of what has left: all of a turn under one lock.
+    /// Passes the collected removals to the log, taking the group's lock once for all of them.
     pub(crate) fn tell_gone(&self, context: &QueueContext, state: &mut QueueState) {
         let gone = state.scratch.gone();
         if let (Some(group), false) = (self.lane.group(), gone.is_empty()) {
@@ -167,7 +173,7 @@ impl Queue {
         }
     }
 
-    /// A message stays in the queue, counted and standing so: the log learns of it.
+    /// Logs the new delivery state of a message that stays in the queue.
     pub(super) fn stands(
         &self,
         context: &QueueContext,

@@ -12,23 +12,23 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// The progress of loading, over all queues.
 #[derive(Default)]
 pub(crate) struct Warming {
-    /// Segments that were there at the start.
+    /// The number of segments at the start.
     segments: AtomicU64,
-    /// Those that were taken in.
+    /// The number of segments loaded so far.
     taken_in: AtomicU64,
-    /// When the log was last told; nothing while nobody waits for it.
+    /// When progress was last logged. `None` before `begin` and after `finish`.
     told: Mutex<Option<Instant>>,
     is_over: AtomicBool,
 }
 
 impl Warming {
-    /// There are so many segments to be taken in, from here on.
+    /// Starts reporting progress towards this number of segments.
     pub(crate) fn begin(&self, segments: u64) {
         self.segments.store(segments, Ordering::Relaxed);
         *self.told.lock() = Some(Instant::now());
     }
 
-    /// Somebody took in so many segments: the warming thread, the replay of the journal, or a client.
+    /// Counts segments that the preload thread, the journal replay or a client has loaded.
     pub(crate) fn segments_taken_in(&self, count: u64) {
         let taken_in = self.taken_in.fetch_add(count, Ordering::Relaxed) + count;
         let of = self.segments.load(Ordering::Relaxed).max(taken_in);
@@ -45,7 +45,7 @@ impl Warming {
         self.is_over.store(true, Ordering::Release);
     }
 
-    /// Whether everything that was on disk at the start is taken in.
+    /// Returns whether all segments that existed at the start are loaded.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Acquire)
     }

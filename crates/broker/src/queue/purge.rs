@@ -1,4 +1,5 @@
-//! A queue loses all that it holds, by a purge or by its end. That may be millions, and nobody else waits for it.
+//! Purges and deletes a queue. Either can remove millions of messages, so the work is done in
+//! slices or in the background, where it does not delay others.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::base::{clock, offload};
 use crate::format::message_ref::Content;
 
 impl Queue {
-    /// Removes what is ready; answers how many messages.
+    /// Removes the ready messages and returns their number.
     pub(crate) fn purge(self: &Arc<Self>, context: &QueueContext, after: &mut After) -> u64 {
         let mut purged = 0;
         loop {
@@ -28,7 +29,7 @@ impl Queue {
         }
     }
 
-    /// Ends the queue. Its consumers are told.
+    /// Marks the queue as deleted, drops its messages and cancels its consumers.
     pub(crate) fn close(self: &Arc<Self>, context: &QueueContext) {
         let mut state = self.state.lock();
         state.deleted = true;
@@ -63,7 +64,7 @@ impl Queue {
         }
     }
 
-    /// The memory of its messages is charged no more.
+    /// Removes the messages of a deleted queue from the memory accounting.
     fn give_back(&self, machine: &QueueMachine<Content>) {
         let contents = machine.live_from(EntryId(0)).map(|entry| entry.content);
         for resident in contents.filter(|content| content.place().is_none()) {
@@ -72,8 +73,8 @@ impl Queue {
         self.state.lock().memory.tell(&Default::default());
     }
 
-    /// Decides that the queue is deleted, if these conditions hold: then nobody comes in any more. Answers ready
-    /// messages and consumers.
+    /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then
+    /// accepts no new consumers. Returns the ready messages and the consumers.
     pub(crate) fn end_if(&self, unused: bool, empty: bool) -> (u64, u64) {
         let mut state = self.state.lock();
         let counts = state.machine.counts();
@@ -84,7 +85,7 @@ impl Queue {
         (counts.ready, counts.consumers)
     }
 
-    /// The deletion was refused.
+    /// Cancels a pending deletion, so that the queue accepts consumers again.
     pub(crate) fn stay(&self) {
         let mut state = self.state.lock();
         state.ending_since = None;

@@ -1,12 +1,14 @@
-//! The leader's record of the channels on other nodes that are blocked by one queue.
+//! The leader's record of the channels on other nodes that one queue holds, and the protocol that
+//! shares the queue's capacity with them.
 //!
-//! Only the leader knows at once when capacity is freed, so it shares that capacity among all
-//! blocked channels of the cluster. Messages keep waiting on their publisher's node, which numbers
-//! them with increasing *tickets* and reports the first ones of each channel. When a channel has its
-//! turn, the leader reserves the capacity and *grants* the ticket.
+//! Only the leader knows at once when capacity is freed, so it shares that capacity among all held
+//! channels of the cluster. Messages stay parked on their publisher's node, which numbers them with
+//! increasing *tickets* and *reports* the first ones of each channel. When it is a channel's turn,
+//! the leader reserves the capacity and *grants* the ticket. The reservation counts towards the
+//! queue's size until the message arrives, so the capacity cannot be granted twice.
 //!
 //! Reports and grants state the whole position of a channel, so repeating them is harmless. Both
-//! reports and reservations expire, so a lost message, node or leader delays nobody for long.
+//! reports and reservations expire, so a lost message, node or leader causes only a short delay.
 
 use std::collections::VecDeque;
 
@@ -19,12 +21,13 @@ use super::admission::Load;
 
 /// The most messages of one channel that are reported.
 pub(super) const REPORTED_MAX: usize = 64;
-/// A node repeats its reports four times a second.
+/// A report expires after this time. A node repeats its reports four times a second.
 const REPORT_LIFETIME: Millis = Millis(1_500);
-/// A granted message that has not arrived by then was discarded with its channel, or timed out.
+/// A reservation expires after this time. Its message was then discarded with its channel, or timed
+/// out.
 const RESERVATION_LIFETIME: Millis = Millis(2_000);
 
-/// The first waiting messages of a channel that have no grant. Part of the link protocol.
+/// The first parked messages of a channel that have no grant. Part of the link protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) channel: u64,
@@ -42,7 +45,7 @@ pub(crate) struct Grant {
 #[derive(Debug, Default)]
 pub(super) struct RemoteLines {
     channels: FxHashMap<HolderId, RemoteLine>,
-    /// The channels that have a message without a grant, the next first.
+    /// The channels that have a message without a grant, in order of their turns.
     turns: VecDeque<HolderId>,
     reservations: VecDeque<(Timestamp, Load)>,
     reserved: Load,
@@ -57,22 +60,22 @@ struct RemoteLine {
 }
 
 impl RemoteLines {
-    /// Whether nothing is known or reserved.
+    /// Returns whether there are no reports and no reservations.
     pub(super) fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.reservations.is_empty()
     }
 
-    /// How many channels wait for a turn.
+    /// Returns the number of channels that wait for a turn.
     pub(super) fn waiting_channels(&self) -> usize {
         self.turns.len()
     }
 
-    /// What was granted and has not arrived.
+    /// Returns the load that was granted but has not arrived.
     pub(super) fn reserved(&self) -> Load {
         self.reserved
     }
 
-    /// Takes a report. Returns the last grant again if the node has not seen it.
+    /// Records a report. Returns the last grant again if the node has not seen it.
     pub(super) fn report(&mut self, node: u64, report: Report, now: Timestamp) -> Option<Grant> {
         let id = HolderId(report.channel);
         let line = self.channels.entry(id).or_insert(RemoteLine {
@@ -101,13 +104,13 @@ impl RemoteLines {
         })
     }
 
-    /// The size of the message whose turn it is.
+    /// Returns the size of the message whose turn it is.
     pub(super) fn next_bytes(&self) -> Option<u32> {
         let line = self.channels.get(self.turns.front()?)?;
         line.waiting.front().map(|(_, bytes)| *bytes)
     }
 
-    /// Reserves capacity for that message; returns its node and its grant.
+    /// Reserves capacity for the message whose turn it is. Returns its node and its grant.
     pub(super) fn grant_next(&mut self, now: Timestamp) -> Option<(u64, Grant)> {
         let id = self.turns.pop_front()?;
         let line = self.channels.get_mut(&id)?;
@@ -131,7 +134,7 @@ impl RemoteLines {
         Some((line.node, grant))
     }
 
-    /// So many messages have arrived from other nodes.
+    /// Releases the oldest reservations, one for each message that has arrived from another node.
     pub(super) fn arrived(&mut self, messages: u64) {
         let count = self.reservations.len().min(messages as usize);
         for (_, load) in self.reservations.drain(..count) {
@@ -139,7 +142,7 @@ impl RemoteLines {
         }
     }
 
-    /// Forgets reports that were not repeated, and reservations that were not used.
+    /// Removes reports that were not repeated, and reservations that were not used.
     pub(super) fn expire(&mut self, now: Timestamp) {
         let reservations = self.reservations.iter();
         let unused = reservations.take_while(|(at, _)| now.since(*at) > RESERVATION_LIFETIME);

@@ -1,4 +1,4 @@
-//! How many of a queue's messages are in memory.
+//! Statistics about the messages of a queue that are in memory.
 //!
 //! The queue counts only their number, for flow control. The rest is derived on request, so that it
 //! costs nothing per message.
@@ -19,7 +19,7 @@ const COUNTED_MESSAGES_MAX: u64 = 1_000;
 /// messages of which only some are in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResidentCounts {
-    /// All of them.
+    /// The number of messages in memory.
     pub messages: u64,
     /// Those that are ready for delivery.
     pub ready: u64,

@@ -1,7 +1,7 @@
-//! The lists that a queue fills and empties within one hold of its lock. They are lent by the thread that does the work:
-//! a queue that was busy once keeps no room for that, and thousands of queues share lists that are in the cache.
+//! The lists that a queue fills and empties while it holds its lock.
 //!
-//! Knows nothing of what is in them.
+//! The queue borrows them from the current thread. A queue that was busy once thus keeps no
+//! capacity for them, and thousands of queues share lists that stay in the CPU cache.
 
 use std::cell::Cell;
 
@@ -9,7 +9,7 @@ use broker_core::queue::{Effects, EntryId};
 
 use crate::format::message_ref::Content;
 
-/// Items that a thread keeps room for in each list: a few prefetch windows.
+/// The capacity that a thread keeps for each list: a few prefetch windows.
 const KEPT_MAX: usize = 4_096;
 
 #[derive(Default)]
@@ -22,24 +22,24 @@ thread_local! {
     static SPARE: Cell<Option<Box<Lists>>> = const { Cell::new(None) };
 }
 
-/// A queue's lists, while it has any.
+/// The lists that a queue has currently borrowed, if any.
 #[derive(Default)]
 pub(super) struct Scratch(Option<Box<Lists>>);
 
 impl Scratch {
-    /// What the machine wants done.
+    /// Returns the list of effects that wait to be executed.
     #[inline]
     pub(super) fn effects(&mut self) -> &mut Effects<Content> {
         &mut self.lists().effects
     }
 
-    /// Logged messages that have left and that the log has not heard of yet.
+    /// Returns the list of logged messages whose removal has not been passed to the log yet.
     #[inline]
     pub(super) fn gone(&mut self) -> &mut Vec<EntryId> {
         &mut self.lists().gone
     }
 
-    /// The thread gets the lists back, if all in them is done.
+    /// Returns the lists to the thread, if they are empty.
     pub(super) fn give_back(&mut self) {
         let is_done = |lists: &mut Box<Lists>| lists.effects.is_empty() && lists.gone.is_empty();
         if let Some(mut lists) = self.0.take_if(is_done) {

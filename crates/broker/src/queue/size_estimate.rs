@@ -1,22 +1,24 @@
-//! How large a gate takes its queue to be: what the queue said last, and what is under way to it.
+//! Admission control's estimate of a queue's size: the last reported size plus the messages in
+//! flight.
 //!
-//! Another node tells a size and answers a batch in two words, and between them a message is both there and under way.
-//! Counted twice it would tip a queue that has room, and hold its publishers down to the resume mark.
-//! Knows amounts; not limits.
+//! A remote node reports its size and acknowledges a batch in separate messages. Between the two, a
+//! published message is both in the reported size and in flight. Counting it twice could make a
+//! queue overfull that has capacity, which would hold its publishers until it drains to its resume
+//! capacity. The estimate therefore subtracts that overlap.
 
 use super::admission::Load;
 
 #[derive(Debug, Default)]
 pub(super) struct KnownSize {
     said: Load,
-    /// What was let in and has not arrived.
+    /// The messages that were admitted and have not arrived.
     under_way: Load,
-    /// What of that is taken to be in `said` already.
+    /// The part of `in_flight` that is assumed to be included in `reported` already.
     counted: Load,
 }
 
 impl KnownSize {
-    /// Bytes and messages, with all that is under way.
+    /// Returns the estimated bytes and messages, including those in flight.
     pub(super) fn total(&self) -> (u64, u64) {
         let mut total = self.under_way;
         total.take_off(self.counted);
@@ -32,20 +34,21 @@ impl KnownSize {
         self.under_way.add(load);
     }
 
-    /// This is not under way any more.
+    /// Records that these messages are no longer in flight.
     pub(super) fn landed(&mut self, load: Load) {
         self.under_way.take_off(load);
         self.counted.take_off(load);
     }
 
-    /// The queue is on this node: what it has is not under way any more.
+    /// Sets the size of a local queue, which never overlaps with the messages in flight.
     pub(super) fn set(&mut self, messages: u64, bytes: u64) {
         (self.said.messages, self.said.bytes) = (messages, bytes);
         self.counted = Load::default();
     }
 
-    /// The queue is on another node. It may have grown by what others sent; then this is too small by what is under way,
-    /// until that has landed.
+    /// Sets the size that a remote queue reports, and attributes its growth to the messages in
+    /// flight. If other nodes caused the growth, the estimate is too low by at most those messages
+    /// until they arrive.
     pub(super) fn told(&mut self, messages: u64, bytes: u64) {
         let Self {
             said,

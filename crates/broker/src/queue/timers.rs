@@ -1,7 +1,7 @@
-//! When queues want to be called: one heap for all of them. `engine::deadlines` calls them.
+//! One heap with the deadlines of all queues. `engine::deadlines` runs the queues that are due.
 //!
-//! A queue may be in the heap more than once; a call that comes too early changes nothing and is
-//! cheap, so entries are never searched for and removed.
+//! A queue may be in the heap more than once. Running it too early is cheap and changes nothing, so
+//! outdated entries are never searched for and removed.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

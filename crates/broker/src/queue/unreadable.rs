@@ -1,5 +1,7 @@
-//! Messages that lie on the disk and cannot be read. They are set aside, so that they take up nobody's
-//! prefetch, and tried again later: a disk may have had a bad moment. One event a minute tells of them.
+//! Handles messages that cannot be read from disk.
+//!
+//! They are delayed, so that they use no consumer's prefetch, and retried later because the error
+//! may be temporary. At most one event a minute reports them.
 
 use std::collections::VecDeque;
 
@@ -11,10 +13,10 @@ use super::{Queue, QueueState};
 use crate::format::message_ref::Content;
 use crate::stats::incidents::IncidentKind;
 
-/// How long such a message is set aside. Nothing is cheap about reading a broken disk.
+/// How long an unreadable message is delayed. It is long because reading a failing disk is slow.
 const TRY_AGAIN_AFTER: Millis = Millis(300_000);
 
-/// A message that was handed out, and whose bytes could not be found.
+/// A delivery whose message could not be read.
 pub(crate) struct Unreadable {
     holder: HolderId,
     entry: EntryId,
@@ -31,8 +33,8 @@ impl Unreadable {
     }
 }
 
-/// How many unreadable messages are due for a retry at each time, earliest first. The queue counts
-/// them among its delayed messages. Bounded by the milliseconds of [`TRY_AGAIN_AFTER`].
+/// The number of unreadable messages that are due for a retry at each time, earliest first. The
+/// queue counts them among its delayed messages. Bounded by the milliseconds in [`RETRY_DELAY`].
 #[derive(Debug, Default)]
 pub(crate) struct SetAside(VecDeque<(Timestamp, u64)>);
 
@@ -48,7 +50,8 @@ impl SetAside {
         }
     }
 
-    /// Returns how many are not yet due. It does not know of those that were purged or have expired.
+    /// Returns the number of messages that are not yet due, including any that were purged or have
+    /// expired since.
     pub(crate) fn waiting(&self, now: Timestamp) -> u64 {
         let waiting = self.0.iter().filter(|(due, _)| *due > now);
         waiting.map(|(_, messages)| messages).sum()
@@ -56,7 +59,8 @@ impl SetAside {
 }
 
 impl Queue {
-    /// Takes back what could not be sent. What needs no ack has left the queue already, and is lost.
+    /// Takes back the deliveries that could not be sent, and delays their messages. The message of
+    /// a no-ack delivery has already left the queue and is lost.
     pub(super) fn set_aside(
         &self,
         context: &QueueContext,

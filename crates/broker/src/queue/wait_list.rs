@@ -1,28 +1,28 @@
-//! Whom a queue holds, and what each of them has waiting in front of it: in the order of each channel, let in
-//! round robin.
+//! The channels that a queue holds, and their parked messages. Messages are taken in order within a
+//! channel, and round robin across channels.
 //!
-//! Knows whose turn it is; not whether there is room. Every step costs the same however many are held, but
-//! those that are about all of them.
+//! The list decides only whose turn it is; `admission` decides whether there is capacity. Parking a
+//! message and taking the next one take constant time, however many channels are held.
 
 use std::collections::VecDeque;
 
 use broker_core::queue::HolderId;
 use rustc_hash::FxHashMap;
 
-/// Channels `H` and their messages `P`.
+/// The held channels, of type `H`, and their parked messages, of type `P`.
 #[derive(Debug)]
 pub(super) struct Lines<H, P> {
     held: FxHashMap<HolderId, Line<H, P>>,
-    /// Those that have something waiting, the next first.
+    /// The channels that have parked messages, in order of their turns.
     turns: VecDeque<HolderId>,
 }
 
-/// One channel, and what it has waiting.
+/// One held channel and its parked messages.
 #[derive(Debug)]
 pub(super) struct Line<H, P> {
     pub(super) holder: H,
     pub(super) parked: VecDeque<P>,
-    /// The channel has ended, and is forgotten with its last message.
+    /// Whether the channel is closed. It is then removed with its last message.
     has_ended: bool,
 }
 
@@ -36,22 +36,22 @@ impl<H, P> Default for Lines<H, P> {
 }
 
 impl<H, P> Lines<H, P> {
-    /// Whether nobody is held.
+    /// Returns whether no channel is held.
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 
-    /// Whether anything waits.
+    /// Returns whether any message is parked.
     pub(super) fn any_parked(&self) -> bool {
         !self.turns.is_empty()
     }
 
-    /// How many channels have something waiting.
+    /// Returns the number of channels that have parked messages.
     pub(super) fn waiting_channels(&self) -> usize {
         self.turns.len()
     }
 
-    /// What a channel has waiting, oldest first.
+    /// Returns a channel's parked messages, oldest first.
     pub(super) fn parked_of(&self, id: HolderId) -> impl ExactSizeIterator<Item = &P> {
         let line = self.held.get(&id);
         line.map(|line| line.parked.iter()).unwrap_or_default()
@@ -70,7 +70,7 @@ impl<H, P> Lines<H, P> {
         self.held.values()
     }
 
-    /// The channel is held, with nothing waiting yet.
+    /// Adds a channel without parked messages, unless it is held already.
     pub(super) fn hold(&mut self, id: HolderId, holder: H) {
         self.held.entry(id).or_insert_with(|| Line {
             holder,
@@ -79,7 +79,7 @@ impl<H, P> Lines<H, P> {
         });
     }
 
-    /// A message waits behind the others of its channel. Answers it when the channel is not held.
+    /// Parks a message behind the others of its channel. Gives it back if the channel is not held.
     pub(super) fn park(&mut self, id: HolderId, parked: P) -> Option<P> {
         let Some(line) = self.held.get_mut(&id) else {
             return Some(parked);
@@ -91,12 +91,12 @@ impl<H, P> Lines<H, P> {
         None
     }
 
-    /// The message whose turn it is.
+    /// Returns the message whose turn it is.
     pub(super) fn next(&self) -> Option<&P> {
         self.held.get(self.turns.front()?)?.parked.front()
     }
 
-    /// Takes it out; its channel has its next turn after all others.
+    /// Takes the message whose turn it is, and moves its channel to the end of the round.
     pub(super) fn take_next(&mut self) -> Option<P> {
         let id = self.turns.pop_front()?;
         let line = self.held.get_mut(&id)?;
@@ -109,7 +109,7 @@ impl<H, P> Lines<H, P> {
         next
     }
 
-    /// Takes out what is at the head of its line and meets the condition.
+    /// Takes messages from the front of each channel while they meet the condition.
     pub(super) fn take_heads(&mut self, mut meets: impl FnMut(&P) -> bool) -> Vec<P> {
         let mut taken = Vec::new();
         let Self { held, turns } = self;
@@ -129,9 +129,9 @@ impl<H, P> Lines<H, P> {
         taken
     }
 
-    /// Lets those go that have nothing waiting.
+    /// Removes the channels that have no parked messages, and calls `let_go` for each.
     pub(super) fn let_go_idle(&mut self, mut let_go: impl FnMut(&H)) {
-        // Each turn is of another channel.
+        // A channel is in `turns` at most once, so equal lengths mean that none is idle.
         if self.held.len() == self.turns.len() {
             return;
         }
@@ -144,7 +144,7 @@ impl<H, P> Lines<H, P> {
         });
     }
 
-    /// The channel has ended. What it has waiting comes in without it.
+    /// Marks a channel as closed. Its parked messages keep their turns.
     pub(super) fn end(&mut self, id: HolderId) {
         match self.held.get_mut(&id) {
             Some(line) if !line.parked.is_empty() => line.has_ended = true,
@@ -152,7 +152,7 @@ impl<H, P> Lines<H, P> {
         }
     }
 
-    /// The channel has gone with all that it had waiting, which is answered.
+    /// Removes a channel, and returns it with its parked messages.
     pub(super) fn forget(&mut self, id: HolderId) -> Option<Line<H, P>> {
         let line = self.held.remove(&id)?;
         if !line.parked.is_empty() {
@@ -174,7 +174,7 @@ mod tests {
     const BEN: HolderId = HolderId(2);
     const CAT: HolderId = HolderId(3);
 
-    /// Ann has three messages waiting, Ben one, Cat none.
+    /// Ann has three parked messages, Ben has one, and Cat has none.
     fn three() -> Lines<&'static str, u32> {
         let mut lines = Lines::default();
         for (id, name) in [(ANN, "Ann"), (BEN, "Ben"), (CAT, "Cat")] {

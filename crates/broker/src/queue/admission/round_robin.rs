@@ -1,7 +1,7 @@
-//! Whose waiting message enters a queue next.
+//! Chooses which parked message enters a queue next.
 //!
-//! The node that leads a queue gives each blocked channel one turn a round, wherever the channel
-//! is. Any other node admits only what the leader has granted. `remote_wait_list` has the protocol.
+//! The node that leads the queue gives each held channel of the cluster one turn per round. Other
+//! nodes admit only what the leader has granted. `remote_wait_list` describes that protocol.
 
 use std::sync::Arc;
 
@@ -19,13 +19,13 @@ use crate::queue::context::QueueContext;
 use crate::queue::parked::Parked;
 use crate::queue::remote_wait_list::{Grant, REPORTED_MAX, RemoteLines, Report};
 
-/// How long new messages line up after the leader has said that channels are waiting.
+/// How long new publishes are parked after the leader has reported that channels are waiting.
 const CONTENTION_LIFETIME: Millis = Millis(500);
 
-/// How long an admitted message is expected to take to its queue, at most.
+/// The longest time that an admitted message is expected to take to reach its queue.
 const TRANSIT_MAX: Millis = Millis(1_000);
 
-/// What a gate knows about other nodes' claims on its queue's capacity.
+/// The state for sharing a queue's capacity among the nodes of a cluster.
 #[derive(Default)]
 pub(super) struct Turns {
     // On the leader.
@@ -34,35 +34,35 @@ pub(super) struct Turns {
     turns_left_in_round: usize,
     // On any other node.
     last_ticket: u64,
-    /// Grants that have not been used up, by channel.
+    /// The highest granted ticket of each channel whose grant is not used up.
     granted: FxHashMap<HolderId, u64>,
-    /// Channels whose waiting messages have changed since their last report.
+    /// Channels whose parked messages have changed since their last report.
     unreported: FxHashSet<HolderId>,
     contended_until: Timestamp,
-    /// Until then, messages that were admitted without a grant may be on their way to the leader.
+    /// Until this time, messages that were admitted without a grant may be in flight to the leader.
     unannounced_until: Timestamp,
 }
 
-/// What one look at a gate has released, and what other nodes must hear of it.
+/// The result of one release: the messages to enqueue, and the grants and reports to send.
 #[derive(Default)]
 pub(crate) struct Released {
     pub(crate) messages: Vec<Parked>,
-    /// With the node of each channel.
+    /// Each grant with the node of its channel.
     pub(crate) grants: Vec<(u64, Grant)>,
     pub(crate) reports: Vec<Report>,
 }
 
-/// The state of a queue as its leader tells it with each grant. Part of the link protocol.
+/// The state of a queue that its leader sends with each grant. Part of the link protocol.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct LeaderState {
-    /// Channels are waiting for capacity, so new messages must line up.
+    /// Channels are waiting for capacity, so new publishes must be parked.
     is_contended: bool,
-    /// Channels without waiting messages are no longer blocked.
+    /// Channels without parked messages may be released.
     is_open: bool,
 }
 
 impl Turns {
-    /// Numbers a message that begins to wait.
+    /// Assigns a ticket to a message that is being parked.
     pub(super) fn issue_ticket(&mut self, channel: HolderId, waiting: usize) -> u64 {
         if waiting < REPORTED_MAX {
             self.unreported.insert(channel);
@@ -71,19 +71,19 @@ impl Turns {
         self.last_ticket
     }
 
-    /// A message was admitted without waiting.
+    /// Records that a message was admitted without being parked.
     pub(super) fn note_admitted(&mut self, now: Timestamp) {
         self.unannounced_until = now + TRANSIT_MAX;
     }
 
-    /// Whether channels of other nodes are waiting for capacity.
+    /// Returns whether channels of other nodes are waiting for capacity.
     pub(super) fn is_contended(&self, now: Timestamp) -> bool {
         self.remote.waiting_channels() > 0 || now < self.contended_until
     }
 }
 
 impl GateState {
-    /// Gives each channel's first message its turn, as long as there is capacity.
+    /// Takes the first message of each channel in turn, while the queue has capacity.
     pub(super) fn take_round_robin(
         &mut self,
         context: &QueueContext,
@@ -116,7 +116,8 @@ impl GateState {
         }
     }
 
-    /// A round of all local channels alternates with a round of all remote ones.
+    /// Returns whether a remote channel is next. Rounds of all local and all remote channels
+    /// alternate.
     fn is_turn_of_remote_channel(&mut self) -> bool {
         let local = self.lines.waiting_channels();
         let turns = &mut self.turns;
@@ -168,7 +169,7 @@ impl GateState {
         }
     }
 
-    /// Whether reports were waiting for messages in transit, which have now arrived.
+    /// Returns whether reports were delayed for messages in flight that have now arrived.
     pub(super) fn has_delayed_reports(&self) -> bool {
         !self.turns.unreported.is_empty() && self.known.under_way().messages == 0
     }
@@ -176,7 +177,8 @@ impl GateState {
     /// Returns the reports that are due. A channel with an unused grant is not reported, so that it
     /// gets no further capacity while this node cannot publish.
     pub(super) fn take_reports(&mut self, now: Timestamp) -> Vec<Report> {
-        // A report that overtook such messages would be granted the capacity that they will take.
+        // If a report overtook messages in flight, the leader would grant the capacity that they
+        // are about to use.
         if self.known.under_way().messages == 0 {
             self.turns.unannounced_until = Timestamp::default();
         }
@@ -199,13 +201,15 @@ impl GateState {
         reports.collect()
     }
 
-    /// This node decides by itself, as the leader or because the leader cannot be asked.
+    /// Discards grants and pending reports. This node now decides alone, because it is the leader
+    /// or cannot ask the leader.
     pub(super) fn forget_leader(&mut self) {
         self.turns.granted.clear();
         self.turns.unreported.clear();
     }
 
-    /// Reports expire, and a new leader has heard none, so all of them are repeated.
+    /// Schedules a new report for every held channel, because reports expire and a new leader has
+    /// received none.
     pub(super) fn repeat_reports(&mut self) {
         let blocked = self.lines.iter().map(|line| line.holder.id);
         self.turns.unreported.extend(blocked);
@@ -224,7 +228,8 @@ impl Gate {
         self.state().leader_state(context)
     }
 
-    /// Takes another node's report of its blocked channels. Returns the reply, if one is due at once.
+    /// Handles another node's reports of its held channels. Returns the reply, if one is due at
+    /// once.
     pub(crate) fn note_reports(
         &self,
         context: &QueueContext,
@@ -247,7 +252,7 @@ impl Gate {
         (!unseen.is_empty() || has_idle_channel && leader.is_open).then_some((unseen, leader))
     }
 
-    /// The leader grants capacity to channels of this node.
+    /// Records the capacity that the leader has granted to channels of this node.
     pub(crate) fn note_grants(&self, grants: &[Grant], leader: LeaderState) {
         let mut state = self.state();
         for grant in grants {
@@ -264,7 +269,7 @@ impl Gate {
         };
     }
 
-    /// Unblocks the channels without parked messages, if the leader says that the queue is open.
+    /// Releases the channels without parked messages, if the leader reports that the queue is open.
     pub(crate) fn unblock_idle(&self, context: &QueueContext, queue: QueueId, leader: LeaderState) {
         let mut state = self.state();
         if leader.is_open && !state.lacks_memory() && !context.flow.alarms.any() {
